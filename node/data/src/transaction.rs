@@ -226,6 +226,8 @@ impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
         self.read_mark = None;
+        self.statement.expected_parents.clear();
+        self.txn.announce_checks(Vec::new());
         self.txn.track_inserts(!options.single_statement);
         self.statement.has_table = false;
         self.statement.scope = StatementScope::new(options.single_statement || self.is_read_committed());

@@ -27,8 +27,8 @@ pub use ids::{
 pub(crate) use keys::{SYSTEM_ROWS, table_prefix};
 pub use keys::{Span, Write, is_system_key, next_key};
 pub use locks::{
-    BACKGROUND_AGE, LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockSessionId, LockedKeys, LockedRow,
-    NewestRow, RequiredLocks, WaitEdge, WaitPolicy,
+    BACKGROUND_AGE, CheckedInsert, LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockSessionId,
+    LockedKeys, LockedRow, NewestRow, RequiredLocks, WaitEdge, WaitPolicy,
 };
 pub use predicate_read::{PredicateRead, ValidatePredicate};
 pub use reads::{JoinRead, RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult};

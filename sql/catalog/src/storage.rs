@@ -41,7 +41,7 @@ pub use isolation::{IfLocked, LockStrength, ReadMode, RowLock};
 pub use marks::{WriteMark, WriteMarks};
 pub use pages::Pages;
 pub use ranges::{RangeRows, RangeScan, ReadCounters};
-pub use row_locks::{RowFate, RowLocks, SeenAt, SeenIn};
+pub use row_locks::{ParentCheck, RowFate, RowLocks, SeenAt, SeenIn};
 pub use sequence_ranges::{BoundRequest, SequenceRange, SequenceRanges, SequenceStore};
 pub use statement::{Declarations, DetachedReadView, ReadOnlyScope, StatementControl, StatementOptions};
 pub use table_locks::{ExcludedReaders, NoTableLocks, TableAccess, TableLocks};

@@ -353,3 +353,42 @@ async fn conditional_autocommit_updates_of_a_hot_row_all_succeed_below_serializa
     assert_eq!(grid.session(1).number(READ).await.unwrap(), (CLIENTS * ROUNDS) as i64);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_insert_locks_its_key_and_checks_its_parents_in_one_request() {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let (mut session, inserter) = read_committed(&grid, grid.leader(1).await % 3 + 1).await;
+    let schema = "CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE q (id int PRIMARY KEY); \
+        CREATE TABLE c (id int PRIMARY KEY, name text UNIQUE, p int REFERENCES p, q int REFERENCES q); \
+        INSERT INTO p VALUES (1), (2); INSERT INTO q VALUES (1); INSERT INTO c VALUES (0, 'first', 1, 1)";
+    session.batch(schema).await.unwrap();
+    for rows in ["(1, 'a', 1, NULL)", "(1, 'a', 1, 1)", "(1, 'a', 1, 1), (2, 'b', 2, 1), (3, 'c', 1, 1)"] {
+        let mut least = u64::MAX;
+        for _ in 0..5 {
+            session.batch("BEGIN").await.unwrap();
+            let plan = session.value(&format!("EXPLAIN (ANALYZE, FORMAT JSON) INSERT INTO c VALUES {rows}")).await;
+            let plan: serde_json::Value = serde_json::from_str(&plan.unwrap()).unwrap();
+            least = least.min(plan[0]["Round Trips"].as_u64().unwrap());
+            session.batch("ROLLBACK").await.unwrap();
+        }
+        assert_eq!(least, 1, "{rows}");
+    }
+    for (row, code) in [("(0, 'a', 9, 9)", "23505"), ("(1, 'a', 9, 1)", "23503"), ("(1, 'a', 1, 9)", "23503")] {
+        assert_eq!(session.refused(&format!("BEGIN; INSERT INTO c VALUES {row}")).await, code, "{row}");
+        session.batch("ROLLBACK").await.unwrap();
+    }
+
+    // The parent is held until the end of the transaction, and not during a wait for the key.
+    let (mut other, holder) = read_committed(&grid, 1).await;
+    session.batch("BEGIN; INSERT INTO c VALUES (1, 'a', 2, 1)").await.unwrap();
+    assert_eq!(other.refused("SELECT FROM p WHERE id = 2 FOR UPDATE NOWAIT").await, "55P03");
+    session.batch("ROLLBACK").await.unwrap();
+    other.batch("BEGIN; INSERT INTO c VALUES (1, 'other', 1, 1)").await.unwrap();
+    let removal = async {
+        await_blocked_by(&grid, inserter, holder).await;
+        other.batch("DELETE FROM c WHERE id = 1; DELETE FROM p WHERE id = 2; COMMIT").await.unwrap();
+    };
+    let (code, ()) = tokio::join!(session.refused("BEGIN; INSERT INTO c VALUES (1, 'a', 2, 1)"), removal);
+    assert_eq!(code, "23503");
+    grid.finish().await;
+}

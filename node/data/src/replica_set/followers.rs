@@ -31,6 +31,9 @@ impl FollowerUpdate {
         let index = match response {
             Ok(Reply::Snapshot { index, .. } | Reply::Read { index, .. } | Reply::Locked { index, .. }) => *index,
             Ok(Reply::LockedRows { system_index, .. }) => *system_index,
+            Ok(Reply::Steps(replies)) if let Some(Reply::LockedRows { system_index, .. }) = replies.first() => {
+                *system_index
+            }
             Ok(Reply::Valid { index } | Reply::PredicateValid { index, .. }) if moves_reader => *index,
             Ok(Reply::Committed(_)) => return Self::Nothing,
             _ => return Self::EveryCommit,

@@ -565,6 +565,11 @@ fn runs_inline(operation: &Operation) -> bool {
         }
         Operation::LockKeys(request) => request.0.keys.len() <= INLINE_ROWS_MAX,
         Operation::LockRows(request) => request.keys.len() <= INLINE_ROWS_MAX,
+        // The checks read only index entries, which are short.
+        Operation::LockAndCheck(insert) => {
+            insert.lock.keys.len() <= INLINE_ROWS_MAX
+                && insert.checks.iter().map(|(rows, _)| 2 * rows.len()).sum::<usize>() <= INLINE_KEYS_MAX
+        }
         Operation::Validate { spans, .. } => are_few(spans, 0),
         Operation::Commit { reads, writes, .. } | Operation::Prepare { reads, writes, staged: 0, .. } => {
             are_few(reads, writes.len())

@@ -78,6 +78,29 @@ impl SessionTransaction {
         Ok(values)
     }
 
+    /// Lets the request that locks these new keys carry the leading expected checks that go to the same set. Each is
+    /// built as [`Self::check_parents`] will build it.
+    pub(super) fn announce_parent_checks(&mut self, keys: &[(Placement, Bytes)]) {
+        let expected = std::mem::take(&mut self.statement.expected_parents);
+        let owner = |(placement, _): &(Placement, Bytes)| match placement {
+            Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.catalog_snapshot.map.owner(*slot)),
+            _ => None,
+        };
+        let Some(set) = keys.first().and_then(owner) else { return };
+        let are_in_set = |keys: &[(Placement, Bytes)]| keys.iter().all(|key| owner(key) == Some(set));
+        if !are_in_set(keys) || self.txn.has_too_many_key_shares(set) || self.database.table_locks.has_ddl_locks() {
+            return;
+        }
+        let checks = expected.into_iter().take_while(|check| are_in_set(&check.rows)).filter_map(|check| {
+            let pairs = check.rows.into_iter().zip(check.entries).map(|((_, row), (_, entry))| (row, entry));
+            let (rows, reads): (Vec<_>, _) =
+                pairs.filter(|(_, entry)| !self.txn.has_buffered_write(set, entry)).unzip();
+            (!rows.is_empty()).then_some(KeyCheck { set, rows, reads })
+        });
+        let checks = checks.collect();
+        self.txn.announce_checks(checks);
+    }
+
     /// Locks all rows of the parent table in the check's set against writers, and returns the values of its reads.
     async fn check_under_range_lock(&mut self, check: KeyCheck) -> Result<Vec<Option<Bytes>>, Error> {
         let KeyCheck { set, rows, reads } = check;

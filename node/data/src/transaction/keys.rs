@@ -47,6 +47,12 @@ impl SessionTransaction {
             {
                 return Ok(vec![None; keys.len()]);
             }
+            ReadMode::UniqueCheck if !self.statement.expected_parents.is_empty() => {
+                self.announce_parent_checks(keys);
+                let locked = Box::pin(self.lock_keys(keys, RowLock::EXCLUSIVE, false)).await;
+                self.txn.withdraw_unsent_checks();
+                return locked;
+            }
             ReadMode::UniqueCheck | ReadMode::UniqueRemoval
                 if self.weak.is_some() || (self.is_retry && self.locks.queues) =>
             {

@@ -7,7 +7,7 @@ use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::error::Error;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{LockStrength, Placement, RowFate, RowLock, RowLocks, SeenAt, SeenIn};
+use quorate_sql::storage::{LockStrength, ParentCheck, Placement, RowFate, RowLock, RowLocks, SeenAt, SeenIn};
 use quorate_txn::coordinator::LockWaitLimit;
 use quorate_txn::protocol::{LockMode, Span};
 
@@ -37,8 +37,23 @@ impl RowLocks for SessionTransaction {
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         self.txn.read_as_of(None);
+        // The usage of the parent table may have to wait for DDL.
+        if self.database.table_locks.has_ddl_locks() {
+            Box::pin(self.txn.release_checks_ahead()).await.map_err(self.fail())?;
+        }
         self.will_share(rows).await?;
         self.check_parents(rows, entries).await
+    }
+
+    fn can_check_parents_ahead(&self) -> bool {
+        self.weak.is_some()
+            && self.locks.has_lock_modes
+            && self.statement.optimistic.is_none()
+            && self.database.feature_level() >= Feature::ChecksWithInserts.level()
+    }
+
+    fn expect_parents(&mut self, checks: Vec<ParentCheck>) {
+        self.statement.expected_parents = checks;
     }
 
     async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {

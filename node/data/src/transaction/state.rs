@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_sql::catalog::Table;
-use quorate_sql::storage::Placement;
+use quorate_sql::storage::{ParentCheck, Placement};
 use quorate_txn::coordinator::Omissions;
 use quorate_txn::protocol::{LockMode, SetId};
 
@@ -80,6 +80,8 @@ pub(super) struct StatementState {
     pub(super) fast_path: Option<FastPath>,
     pub(super) optimistic: Option<Optimistic>,
     pub(super) lock_timeout: Option<Duration>,
+    /// See [`quorate_sql::storage::RowLocks::expect_parents`].
+    pub(super) expected_parents: Vec<ParentCheck>,
     pub(super) scope: StatementScope,
     pub(super) partial: PartialResults,
 }

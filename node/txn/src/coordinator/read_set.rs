@@ -151,6 +151,10 @@ impl ReadSet {
         self.key_share_bytes + new.map(Bytes::len).sum::<usize>() <= KEY_SHARE_BYTES_MAX
     }
 
+    pub(crate) fn has_key_share(&self, key: &Bytes) -> bool {
+        self.key_shares.contains(key) || self.unclaimed.contains(key)
+    }
+
     pub(crate) fn add_key_share(&mut self, key: &Bytes) {
         if !self.can_claim_key_shares(std::slice::from_ref(key)) {
             self.unclaimed_bytes += if self.unclaimed.insert(key.clone()) { key.len() } else { 0 };

@@ -234,6 +234,7 @@ impl CoordinatorState {
                 | Operation::LockShared { .. }
                 | Operation::LockRows(_)
                 | Operation::LockKeys(_)
+                | Operation::LockAndCheck(_)
                 | Operation::ValidatePredicate(_)
         );
         loop {
@@ -384,6 +385,7 @@ fn wait_limit(operation: &Operation) -> Duration {
         Operation::ValidatePredicate(request) => request.wait_policy.limit_ms,
         Operation::LockRows(request) => request.wait_policy.limit_ms,
         Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
+        Operation::LockAndCheck(insert) => insert.lock.wait_policy.limit_ms,
         _ => 0,
     };
     Duration::from_millis(limit_ms.into())

@@ -10,6 +10,7 @@
 mod aborting_prepares;
 mod backfill;
 mod bulk_locks;
+mod checked_insert;
 mod commit;
 mod discard;
 mod doubt;
@@ -487,6 +488,7 @@ impl ReplicaSet {
             Operation::LockKeys(request) => {
                 Box::pin(self.lock_with_options(&request.0, &request.1, required(true))).await
             }
+            Operation::LockAndCheck(insert) => Box::pin(self.lock_and_check(*insert)).await,
             Operation::FindDeletions { wait_policy, keys, since } => {
                 Box::pin(self.find_deletions(&wait_policy, &keys, since)).await
             }

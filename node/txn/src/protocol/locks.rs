@@ -99,6 +99,15 @@ impl LockOptions {
     }
 }
 
+/// The locks of an insert, and the checks of its foreign keys in the same set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedInsert {
+    /// Locks the new keys.
+    pub lock: LockRequest,
+    /// For each check, the rows to hold in [`LockMode::KeyShare`], and its [`LockOptions::reads`].
+    pub checks: Vec<(Vec<Bytes>, Vec<Bytes>)>,
+}
+
 /// The response to [`Operation::LockKeys`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedKeys {

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Backfill, EpochOperation, GatewayId, LockOptions, LockRelease, LockRequest, LockScanned, LogIndex, Outcome, ReadOp,
-    RequiredLocks, SetId, Span, Term, TxnId, ValidatePredicate, WaitPolicy, Write,
+    Backfill, CheckedInsert, EpochOperation, GatewayId, LockOptions, LockRelease, LockRequest, LockScanned, LogIndex,
+    Outcome, ReadOp, RequiredLocks, SetId, Span, Term, TxnId, ValidatePredicate, WaitPolicy, Write,
 };
 #[cfg(doc)]
 use super::{LockMode, Refusal, Reply};
@@ -337,6 +337,9 @@ pub enum Operation {
         /// The snapshot.
         since: Timestamp,
     },
+    /// [`Operation::LockRows`], followed by an [`Operation::LockKeys`] for each check as long as no key has a row and
+    /// nothing has to wait. From feature level 5 on. Idempotent. Returns [`Reply::Steps`].
+    LockAndCheck(Box<CheckedInsert>),
 }
 
 impl Operation {

@@ -139,6 +139,8 @@ pub enum Reply {
     },
     /// The result of [`Operation::FindDeletions`] for each key; `None` if the snapshot is below the GC threshold.
     Deletions(Option<Vec<bool>>),
+    /// The results of the steps of [`Operation::LockAndCheck`] that were completed, at least the first.
+    Steps(Vec<Reply>),
 }
 
 /// The reason why an operation has no [`Reply`].

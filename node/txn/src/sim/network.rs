@@ -228,6 +228,7 @@ fn may_be_duplicated(operation: &Operation) -> bool {
             | Operation::Unlock { .. }
             | Operation::UnlockKeys { .. }
             | Operation::LockKeys(_)
+            | Operation::LockAndCheck(_)
             | Operation::ReleaseLocks(..)
             | Operation::WithRequiredLocks(_)
     )

@@ -30,6 +30,8 @@ pub(super) enum Step {
         mode: LockMode,
     },
     Check([String; 2]),
+    /// A new key, a parent row and its entry.
+    LockAndCheck([String; 3]),
     Guard(String),
     LockRange(SetId),
     Unlock(u64),
@@ -74,6 +76,7 @@ impl Step {
             "for-update" => Step::LockRows { keys: words, mode: LockMode::Removal },
             "for-key-share" => Step::LockRows { keys: words, mode: LockMode::KeyShare },
             "check" => Step::Check(words.try_into().map_err(|_| "which row and which entry?")?),
+            "lock-and-check" => Step::LockAndCheck(words.try_into().map_err(|_| "which key, row and entry?")?),
             "for-share" => Step::LockRows { keys: words, mode: LockMode::Shared },
             "lock-table" => Step::LockRange(parse_set(words.first().ok_or("which set?")?)?),
             "guard" => Step::Guard(words.first().ok_or("which key?")?.clone()),
@@ -159,6 +162,16 @@ impl Step {
                 let check =
                     KeyCheck { set: set_of(&parent), rows: vec![parent.into()], reads: vec![entry.clone().into()] };
                 text.push(row(&entry, txn.check_keys(&[check]).await?[0][0].as_ref()));
+            }
+            Step::LockAndCheck([key, parent, entry]) => {
+                let set = set_of(&key);
+                let check = KeyCheck { set, rows: vec![parent.into()], reads: vec![entry.clone().into()] };
+                txn.announce_checks(vec![check.clone()]);
+                let stored = txn.lock_get(set, &[Bytes::from(key.clone())]).await?;
+                text.push(row(&key, stored[0].as_ref()));
+                if stored[0].is_none() {
+                    text.push(row(&entry, txn.check_keys(&[check]).await?[0][0].as_ref()));
+                }
             }
             Step::LockRange(set) => {
                 let name = b'A' + set as u8 - 1;

@@ -40,6 +40,15 @@ pub enum RowFate {
     Lost,
 }
 
+/// The arguments of one call of [`RowLocks::lock_parents`].
+#[derive(Debug)]
+pub struct ParentCheck {
+    /// The parent rows.
+    pub rows: Vec<(Placement, Bytes)>,
+    /// The entry of each row.
+    pub entries: Vec<(Placement, Bytes)>,
+}
+
 /// The row locks of one transaction.
 #[async_trait]
 pub trait RowLocks: Send {
@@ -59,6 +68,14 @@ pub trait RowLocks: Send {
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error>;
+    /// Whether [`Self::expect_parents`] may be called, and can save round trips.
+    fn can_check_parents_ahead(&self) -> bool {
+        false
+    }
+    /// Announces that the next read is a [`super::ReadMode::UniqueCheck`] of new keys. Unless one has a row, the caller
+    /// then only writes, and calls [`Self::lock_parents`] for these checks in their order. They may share its round
+    /// trip, but no parent is held during a wait for the keys.
+    fn expect_parents(&mut self, _checks: Vec<ParentCheck>) {}
     /// At READ COMMITTED, keeps transactions that have read these removed index entries from committing until this one
     /// ends. A read view that begins afterwards shows all children that will ever rely on them. Returns whether it did.
     async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error>;

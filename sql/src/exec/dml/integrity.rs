@@ -29,10 +29,10 @@ use crate::exec::context::deferred::{ConstraintCheck, check_pending_limit};
 use crate::exec::query::index_reader::row_keys_of;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::rows::is_identical;
-use crate::parse::ddl::Action;
+use crate::parse::ddl::{Action, Timing};
 use crate::physical::access::Access;
 use crate::physical::index_path::Span;
-use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transaction};
+use crate::storage::{Isolation, ParentCheck, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 
 /// The keys that a foreign key's parents have lost.
@@ -125,6 +125,33 @@ impl PendingConstraintChecks {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.added.is_empty() && self.removed.is_empty()
+    }
+
+    /// The first requests that [`Self::enforce_constraints`] will make for inserted rows, as far as they are known now.
+    pub(super) fn leading_parent_checks(
+        &self,
+        table: &Table,
+        context: &StatementContext,
+    ) -> Result<Vec<ParentCheck>, Error> {
+        let mut checks = Vec::new();
+        for (constraint, values) in self.added.iter().filter(|_| !is_replica(context)) {
+            let is_immediate = |key: &ForeignKey| key.id == *constraint && key.timing == Timing::NotDeferrable;
+            if !table.foreign_keys.iter().any(is_immediate) {
+                break;
+            }
+            let link = context.catalog.link(table.id, *constraint)?;
+            // A parent in the same table may be one of the new rows.
+            let is_plain =
+                link.index.role == Role::Anchor && !link.parent.is_partitioned() && link.parent.id != table.id;
+            let Some(of_rows) = link.parent.row_index().filter(|_| is_plain) else { break };
+            let mut seen = HashSet::new();
+            let values = Vec::from_iter(values.iter().filter(|values| seen.insert(*values)).cloned());
+            checks.push(ParentCheck {
+                rows: keys_in(link, &of_rows, &values)?,
+                entries: keys_in(link, link.index, &values)?,
+            });
+        }
+        Ok(checks)
     }
 
     pub(super) fn needs_pruning(&self) -> bool {

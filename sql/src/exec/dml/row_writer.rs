@@ -47,6 +47,8 @@ const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
 /// Below SERIALIZABLE, the lookups lock the keys, and go on for this many rows. A bulk load is faster without them, and
 /// its reads would be merged into ranges that conflict with other inserts.
 const LOCKED_ROWS: u64 = 10 * CHECKED_ROWS;
+/// The parents of up to this many inserted rows are checked in the round trip that locks their keys.
+const ANNOUNCED_ROWS_MAX: u64 = 32;
 /// Changed entries of unique indexes are buffered until the end of their statement, or until they take this many bytes.
 const UNIQUE_ENTRY_BYTES_MAX: usize = 16 << 20;
 
@@ -514,6 +516,26 @@ impl RowWriter {
     pub(crate) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<PendingConstraintChecks, Error> {
         self.write_buffered(transaction).await?;
         Ok(std::mem::take(&mut self.pending_checks))
+    }
+
+    /// Lets storage check the parents of a few inserted rows while it looks up their keys. The caller must flush and
+    /// enforce the constraints next.
+    pub(super) fn announce_parent_checks(
+        &self,
+        context: &StatementContext,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
+        let only_inserts = self.counters.updated == 0 && self.counters.deleted == 0;
+        if !self.pending_checks.is_empty()
+            && only_inserts
+            && self.counters.inserted <= ANNOUNCED_ROWS_MAX
+            && self.inserted.has_unique_keys()
+            && transaction.row_locks().can_check_parents_ahead()
+        {
+            let checks = self.pending_checks.leading_parent_checks(&self.target.table, context)?;
+            transaction.row_locks().expect_parents(checks);
+        }
+        Ok(())
     }
 
     /// As [`RowWriter::flush`], for a statement: it also counts the changes. Returns the table's id too.

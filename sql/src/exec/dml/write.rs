@@ -379,6 +379,9 @@ impl<'a> Changes<'a> {
         transaction: &mut dyn Transaction,
         end: Option<&mut StatementEnd>,
     ) -> Result<Written, Error> {
+        if end.is_none() && self.triggers.is_none() && self.partitions.is_none() {
+            self.writer.announce_parent_checks(&self.run.context, transaction)?;
+        }
         let changed = self.writer.finish_part(&self.run.context, transaction).await?;
         if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() || self.partitions.is_some()
         {

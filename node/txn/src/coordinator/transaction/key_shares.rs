@@ -19,7 +19,7 @@ use crate::protocol::{LockMode, LockOptions, LockRequest, LockSessionId, Operati
 type Values = Vec<Option<Bytes>>;
 
 /// The part of a foreign key check in one set.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyCheck {
     /// The set.
     pub set: SetId,
@@ -57,7 +57,12 @@ impl Transaction {
     /// the last writers of these rows have also changed something that this transaction read earlier.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
-        for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {
+        let ahead = if let [check] = checks { self.checks_ahead.take_response(check) } else { None };
+        let locked = match ahead {
+            Some(response) => vec![(0, response)],
+            None => self.request_locks(checks, LockMode::KeyShare).await?,
+        };
+        for (number, response) in locked {
             let part_id = self.part(checks[number].set);
             checks[number].rows.iter().for_each(|key| self.parts[part_id].read_set.add_key_share(key));
             if self.parts[part_id].read_set.has_unclaimed_key_shares() {

@@ -297,6 +297,12 @@ impl Transaction {
         {
             return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
         }
+        if self.checks_ahead.is_announced(self.parts[part_id].link.set)
+            && let LockParams { mode: LockMode::Exclusive, skip_locked: false, .. } = params
+            && !(params.existing_only || params.is_explicit)
+        {
+            return Box::pin(self.request_keys_with_checks(part_id, keys)).await;
+        }
         let request = |wait_policy| match detects_deadlocks {
             true => params.request(wait_policy, keys, snapshot),
             false => Operation::Lock { wait_policy, keys: keys.to_vec() },

@@ -10,6 +10,7 @@
 mod backfill;
 mod batch;
 mod batching;
+mod checks_ahead;
 mod commit;
 mod explicit_locks;
 mod fetch;
@@ -177,6 +178,7 @@ pub struct Transaction {
     shared_lock_count: usize,
     /// [`Transaction::lock_ahead`] has found a row that another transaction holds, so later calls lock nothing.
     is_lock_ahead_disabled: bool,
+    checks_ahead: checks_ahead::ChecksAhead,
     /// See [`Transaction::track_inserts`].
     tracks_inserts: bool,
     rows_read: u64,
@@ -261,6 +263,7 @@ impl Transaction {
             lock_wait_limit: LockWaitLimit::Configured,
             shared_lock_count: 0,
             is_lock_ahead_disabled: false,
+            checks_ahead: Default::default(),
             tracks_inserts: false,
             rows_read: 0,
             round_trips: 0,

@@ -61,6 +61,7 @@ impl Transaction {
         }
         self.savepoints.truncate(self.savepoints.partition_point(|known| *known <= savepoint));
         self.roll_back_marks(savepoint);
+        self.checks_ahead = Default::default();
         self.sync_read_set_savepoints();
         for part in &mut self.parts {
             part.writes.roll_back_to(savepoint);
@@ -92,7 +93,10 @@ impl Transaction {
         .await
     }
 
-    async fn send_releases(&mut self, mut of_part: impl FnMut(&mut TxnPart) -> LockRelease) -> Result<(), TxnError> {
+    pub(super) async fn send_releases(
+        &mut self,
+        mut of_part: impl FnMut(&mut TxnPart) -> LockRelease,
+    ) -> Result<(), TxnError> {
         let Some(txn) = self.txn() else { return Ok(()) };
         self.last_release += 1;
         let mut releases = Vec::new();

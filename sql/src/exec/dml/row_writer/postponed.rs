@@ -31,6 +31,11 @@ impl PostponedWrites {
         self.records.push(record);
     }
 
+    /// Whether [`PostponedWrites::write`] will look up keys, all of them in memory.
+    pub(super) fn has_unique_keys(&self) -> bool {
+        self.spilled.is_none() && self.records.len() <= KEYS_AT_ONCE && self.records.iter().any(|it| it.exclusive)
+    }
+
     pub(super) fn spill_if_large(&mut self, context: &StatementContext) -> Result<(), Error> {
         if self.records.is_empty() || self.bytes <= work_memory(context) {
             return Ok(());
