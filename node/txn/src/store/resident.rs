@@ -9,14 +9,15 @@
 //! - A write marks its extents as stale before it reaches the store, and updates them afterwards. Readers skip stale
 //!   extents, so the write becomes visible at one instant in all families.
 //! - A loaded extent is discarded if its range was written during the load, or if any write is in progress at its end.
-//! - No lock is held while the store is used, or while a scan calls its visitor.
+//! - No lock is held during a load, a write, or a scan's visit. The callback of a lookup runs under the read lock, and
+//!   must not use `rows`.
 
 mod extent;
 mod pool;
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -43,12 +44,16 @@ const HIT_CREDIT: isize = 8;
 const LOAD_PRICE: isize = 8;
 const EVICTING_LOAD_PRICE: isize = 256;
 const CREDIT_MAX: isize = 16 * EVICTING_LOAD_PRICE;
+/// Only one miss in this many may evict. Otherwise the first miss after a hit would get nearly all loads, and in a
+/// transaction that is always the same statement.
+const EVICTING_MISS_STRIDE: usize = 7;
 
 /// The resident rows of one store. All writes to the store must pass through `write` or `wrap_ingest`, one at a time.
 pub(super) struct ResidentRows {
     pool: Arc<ResidentPool>,
     map: Arc<RwLock<ExtentMap>>,
     credit: AtomicIsize,
+    misses: AtomicUsize,
     /// Locked before `map`.
     activity: Mutex<Activity>,
 }
@@ -80,7 +85,8 @@ impl RunningLoad {
 
 impl ResidentRows {
     pub(super) fn new(pool: &Arc<ResidentPool>) -> Self {
-        ResidentRows { pool: pool.clone(), map: pool.add_store(), credit: 0.into(), activity: Mutex::default() }
+        let (credit, misses, activity) = Default::default();
+        ResidentRows { pool: pool.clone(), map: pool.add_store(), credit, misses, activity }
     }
 
     /// [`Kv::get`] in [`Family::Rows`].
@@ -167,7 +173,11 @@ impl ResidentRows {
             false if self.pool.is_full() => EVICTING_LOAD_PRICE,
             false => LOAD_PRICE,
         };
-        if self.credit.load(Ordering::Relaxed) < price {
+        // System rows may overdraw the credit, but only so far that one which cannot be loaded is not tried every time.
+        let credit_min = if price == 0 { -CREDIT_MAX } else { price };
+        let is_passed_over = price == EVICTING_LOAD_PRICE
+            && !self.misses.fetch_add(1, Ordering::Relaxed).is_multiple_of(EVICTING_MISS_STRIDE);
+        if is_passed_over || self.credit.load(Ordering::Relaxed) < credit_min {
             self.credit.fetch_add(1, Ordering::Relaxed);
             return false;
         }
@@ -175,8 +185,11 @@ impl ResidentRows {
             let Some(vacant) = self.begin_load(table_prefix(key), boundary, reverse) else { return false };
             let extent = read_extent(kv, vacant, boundary, self.pool.load_size);
             let is_useful = if reverse { extent.keys.start < boundary } else { boundary < extent.keys.end };
-            self.credit.fetch_sub(if is_useful { price } else { EVICTING_LOAD_PRICE }, Ordering::Relaxed);
-            self.finish_load(is_useful.then_some(extent))
+            let is_loaded = self.finish_load(is_useful.then_some(extent));
+            // The caller's own read of the new extent must not count as a hit.
+            let own_hit = if is_loaded && price > 0 { HIT_CREDIT } else { 0 };
+            self.credit.fetch_sub(if is_useful { price + own_hit } else { EVICTING_LOAD_PRICE }, Ordering::Relaxed);
+            is_loaded
         })
     }
 

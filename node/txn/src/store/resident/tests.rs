@@ -1,7 +1,6 @@
 //! Tests that resident rows agree with the store, and counts the reads that still reach it.
 
 use std::path::Path;
-use std::sync::atomic::AtomicUsize;
 
 use super::*;
 use crate::clock::Timestamp;
@@ -240,6 +239,7 @@ fn random_reads_of_a_large_table_load_rarely_and_leave_a_hot_table_resident() {
     store.put(TABLE, 0..200_000, &row);
     store.put(TABLE + 1, 0..100, &row);
     let read_large = || drop(store.get(&key(TABLE, rng.below(200_000))));
+    assert!(store.count(|| (0..90).for_each(|_| read_large())).1 <= 10);
     (0..2000).for_each(|_| read_large());
     let (reads, loads) = store.count(|| (0..20_000).for_each(|_| read_large()));
     assert!(loads < reads / 200, "{loads} loads for {reads} lookups");
@@ -260,7 +260,7 @@ fn a_busy_store_takes_the_memory_of_an_idle_one() {
     for store in &stores {
         store.put(TABLE, 0..1500, &row);
         let read = || (0..5000).for_each(|_| drop(store.get(&key(TABLE, rng.below(1500)))));
-        read();
+        (0..3).for_each(|_| read());
         assert_eq!(store.count(read), (0, 0));
     }
 }
@@ -275,6 +275,27 @@ fn a_load_is_discarded_if_its_range_is_written_meanwhile() {
         assert_eq!(store.count(|| drop(store.get(&key(1, 50)))), (usize::from(!is_kept), 1));
         assert_eq!(store.get(&key(1, written)).unwrap(), b"new");
     }
+}
+
+#[test]
+fn a_load_is_discarded_if_its_range_is_deleted_meanwhile() {
+    for (deleted, is_kept) in [(0..40, false), (45..55, false), (70..900, false), (0..5, true), (500..900, true)] {
+        let store = Fixture::new(&pool(1 << 20));
+        store.put(1, 0..1000, b"old");
+        let (writer, mut batch) = (store.clone(), Batch::default());
+        batch.delete_range(Family::Rows, key(1, deleted.start), key(1, deleted.end));
+        *store.kv.during_load.lock() = Some(Box::new(move || writer.rows.write(&*writer.kv, &batch).unwrap()));
+        assert_eq!(store.count(|| drop(store.get(&key(1, 50)))), (usize::from(!is_kept), 1));
+        assert!((0..1000).all(|number| store.get(&key(1, number)).is_none() == deleted.contains(&number)));
+    }
+}
+
+#[test]
+fn a_load_is_discarded_if_it_ends_during_a_write() {
+    let store = Fixture::new(&pool(1 << 20));
+    let writer = store.clone();
+    *store.kv.during_load.lock() = Some(Box::new(move || writer.rows.begin_write()));
+    assert_eq!(store.count(|| drop(store.get(&key(1, 50)))), (1, 1));
 }
 
 #[test]
