@@ -27,7 +27,7 @@ pub fn abort_on_panic<T>(what: &'static str, work: impl Future<Output = T>) -> i
 }
 
 /// A guard that aborts the process if its thread panics. The synchronous counterpart of [`abort_on_panic`].
-pub(crate) struct AbortOnPanic(pub &'static str);
+pub struct AbortOnPanic(pub &'static str);
 
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {

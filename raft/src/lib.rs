@@ -58,7 +58,7 @@ mod services;
 mod startup;
 
 pub use failover::{Failover, Trigger};
-pub use fatal::{FATAL, abort_on_panic, fatal};
+pub use fatal::{AbortOnPanic, FATAL, abort_on_panic, fatal};
 pub use group::host::{RaftHost, RaftTimeouts};
 pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, NOT_PROPOSED, OutcomeUnknown, QUORUM_WAIT};
 pub use messages::FIRST_FREE_SERVICE;

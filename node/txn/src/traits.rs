@@ -209,6 +209,12 @@ pub trait LocalReads: Send + Sync {
         false
     }
 
+    /// The response to a request, if the element leads and can give it without waiting. Otherwise no lock was granted,
+    /// and the caller must send the request through [`SetRouter::call`].
+    fn serve_at_once(&self, _request: &Request) -> Option<Response> {
+        None
+    }
+
     /// Waits until `index` is applied. Returns `false` after `limit`, or if the element is closed.
     async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool;
 

@@ -37,7 +37,7 @@ use super::run_to_completion::RunToCompletion;
 use crate::store::activity::is_periodic;
 use crate::store::disk::{Disk, SpaceLevel};
 use crate::store::disk_quota::DiskQuota;
-use crate::store::element::Element;
+use crate::store::element::{Element, SERVE_PANICKED};
 
 mod batch;
 pub(crate) mod remote_scan;
@@ -64,9 +64,6 @@ const INLINE_BYTES_MAX: usize = 2048;
 /// The maximum number of keys in a brief request, and of rows in its response. Each row can be a MiB.
 const INLINE_KEYS_MAX: usize = 16;
 const INLINE_ROWS_MAX: usize = 2;
-
-/// The fatal error after a panic, which may have left the element's state inconsistent.
-const SERVE_PANICKED: &str = "the service of a replica set panicked";
 
 /// Routes requests to the replica sets of one database.
 pub struct Router {

@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_async_trait::async_trait;
 use quorate_files::{file_context, may_exist, replace_file};
-use quorate_raft::{CommittedEntry, Group, StateMachine, StateMachineError};
+use quorate_raft::{AbortOnPanic, CommittedEntry, Group, StateMachine, StateMachineError};
 use quorate_txn::clock::{Clock, Timestamp};
 use quorate_txn::element::{FatalError, Options, ReplicaSet};
 use quorate_txn::failpoint;
@@ -33,6 +33,9 @@ use super::activity::Activity;
 use super::damage::{Damage, MARKER};
 use super::offload::Offload;
 use super::pushdown::SqlPushdownExecutor;
+
+/// The fatal error after a panic, which may have left the element's state inconsistent.
+pub(crate) const SERVE_PANICKED: &str = "the service of a replica set panicked";
 
 const CURRENT: &str = "CURRENT";
 
@@ -597,7 +600,8 @@ impl Log {
 #[async_trait]
 impl ReplicaLog for Log {
     fn term(&self) -> Option<Term> {
-        self.group()?.term()
+        // Each request asks several times, so this does not clone the group.
+        self.element.upgrade().filter(|element| !element.is_damaged())?.group.read().as_ref()?.term()
     }
 
     fn propose(&self, command: Bytes) -> Proposal {
@@ -644,6 +648,16 @@ impl LocalReads for Element {
 
     fn is_current(&self) -> bool {
         self.group.read().as_ref().is_some_and(Group::is_current) && !self.is_damaged()
+    }
+
+    fn serve_at_once(&self, request: &Request) -> Option<Response> {
+        let is_ready = |group: &Group| group.term().is_some() && group.await_announced_commits().is_none();
+        if !self.group.read().as_ref().is_some_and(is_ready) {
+            return None;
+        }
+        self.activity.note(&request.operation);
+        let (replica, _abort) = (self.replica(), AbortOnPanic(SERVE_PANICKED));
+        replica.serve_at_once(request).inspect(|_| self.activity.count(&request.sender))
     }
 
     async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {

@@ -1,6 +1,7 @@
 //! The state that all transactions of a coordinator share, and the functions that send and retry their requests.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -217,6 +218,27 @@ impl CoordinatorState {
         }
     }
 
+    /// Lets a leader on this instance serve a request by a plain call. Returns the operation if it must be sent.
+    fn call_local_leader(&self, link: &SetLink, operation: Operation) -> ControlFlow<Reply, Operation> {
+        let is_snapshot = matches!(operation, Operation::Snapshot { at: None, .. });
+        let is_eligible = is_snapshot || matches!(operation, Operation::LockRows(_) | Operation::LockKeys(_));
+        let Some(element) = is_eligible.then(|| self.router.local_element(link.set)).flatten() else {
+            return ControlFlow::Continue(operation);
+        };
+        // The only voter of a set is its quorum.
+        let sender_vote = (is_snapshot && operation.needs_quorum_check()).then(|| self.router.sender_vote(link.set));
+        let request =
+            Request { sender: self.sender(), clock: self.clock.now(), sender_vote: sender_vote.flatten(), operation };
+        // The locks of a deposed leader do not count.
+        let Some(response) = element.serve_at_once(&request).filter(|response| response.term >= link.term()) else {
+            return ControlFlow::Continue(request.operation);
+        };
+        quorate_budget::Charge::current().add_requests(1);
+        link.down.store(false, Ordering::Relaxed);
+        self.record_response(link, &response);
+        response.result.map_or(ControlFlow::Continue(request.operation), ControlFlow::Break)
+    }
+
     /// Sends an idempotent operation, and retries until it gets a result or the set has been unavailable for
     /// `replica_set_timeout`. A wait for a lock does not count towards that time.
     pub(crate) async fn request_with_retry(
@@ -225,6 +247,10 @@ impl CoordinatorState {
         txn: Option<TxnId>,
         operation: Operation,
     ) -> Result<Reply, TxnError> {
+        let operation = match self.call_local_leader(link, operation) {
+            ControlFlow::Break(reply) => return Ok(reply),
+            ControlFlow::Continue(operation) => operation,
+        };
         let unavailable = TxnError::Unavailable { set: link.set };
         let mut backoff = Backoff::new();
         let mut failing_since: Option<Instant> = None;

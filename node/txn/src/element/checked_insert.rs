@@ -4,8 +4,6 @@
 //! at once: no key has a row, and no step has waited. The checks themselves never wait. The gateway requests those that
 //! are missing from the response in the usual way.
 
-use std::pin::pin;
-
 use futures::FutureExt;
 
 use super::ReplicaSet;
@@ -15,9 +13,17 @@ use crate::protocol::{CheckedInsert, Failure, LockMode, LockOptions, LockRequest
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::LockAndCheck`].
     pub(super) async fn lock_and_check(&self, CheckedInsert { lock, checks }: CheckedInsert) -> Result<Reply, Failure> {
-        let mut locking = pin!(self.lock_rows(&lock));
-        let Some(locked) = locking.as_mut().now_or_never() else { return Ok(Reply::Steps(vec![locking.await?])) };
-        let mut replies = vec![locked?];
+        let locked = match self.lock_at_once(&lock, None) {
+            Some((_, reply)) => reply,
+            None => {
+                let mut locking = Box::pin(self.lock_rows(&lock));
+                let Some(locked) = locking.as_mut().now_or_never() else {
+                    return Ok(Reply::Steps(vec![locking.await?]));
+                };
+                locked?
+            }
+        };
+        let mut replies = vec![locked];
         let are_free = matches!(&replies[0], Reply::LockedRows { rows, .. }
             if rows.len() == lock.keys.len() && rows.iter().flatten().all(|row| row.value.is_none()));
         let wait_policy = WaitPolicy { holds_locks: true, limit_ms: 0, ..lock.wait_policy };

@@ -44,7 +44,7 @@ impl ReplicaSet {
 
     /// The log index that a replica must have applied to read system keys, for a lock response. The index only
     /// increases, so its current value is also enough for an earlier snapshot.
-    fn system_index(&self, state: &State) -> u64 {
+    pub(super) fn system_index(&self, state: &State) -> u64 {
         if self.options.faults.zero_system_index { 0 } else { state.system_index }
     }
 

@@ -8,6 +8,7 @@
 //! because the store must not be used any more.
 
 mod aborting_prepares;
+mod at_once;
 mod backfill;
 mod bulk_locks;
 mod checked_insert;
@@ -125,6 +126,8 @@ pub struct Options {
     pub on_suspicion: Arc<dyn Fn(&StoreError) + Send + Sync>,
     /// Limits the hashing for scrubs.
     pub scrub_pace: Pace,
+    /// Simulations switch [`ReplicaSet::serve_at_once`] off, to test the general path without contention too.
+    pub serves_at_once: bool,
     /// For simulations: every [`ReplicaSet::tick`] checks the in-memory state, and panics if an invariant is broken.
     /// Apply also checks the logged versions that a commit replaces. Ignored while a rule is disabled on purpose.
     pub checks_invariants: bool,
@@ -155,6 +158,7 @@ impl Default for Options {
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
             on_suspicion: Arc::new(|error| tracing::error!(%error, "a verification has found damage")),
             scrub_pace: Pace::new(100),
+            serves_at_once: true,
             checks_invariants: false,
             faults: InjectedFaults {
                 skip_read_validation: is_rule_disabled("rule.read_validation"),
@@ -294,8 +298,8 @@ impl ReplicaSet {
         let mut replicated = self.replicated.lock();
         let now = self.now();
         let Options { faults, checks_invariants, .. } = &self.options;
-        let applier =
-            Applier::new(&self.store, &mut replicated, faults).checking_replaced(*checks_invariants && !faults.any());
+        let applier = Applier::new(&self.store, &mut replicated, faults)
+            .checking_replaced((*checks_invariants || cfg!(debug_assertions)) && !faults.any());
         let mut batch_began = now;
         let mut publish = |replicated: &ReplicatedState, effects: Vec<Effect>| {
             for effect in &effects {
@@ -445,6 +449,9 @@ impl ReplicaSet {
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.record_sender(&request.sender) {
+            Ok(()) if let Some(response) = self.respond_at_once(&request.operation, request.sender_vote) => {
+                return response;
+            }
             Ok(()) => self.dispatch(request.operation, request.clock, request.sender_vote).await,
             Err(failure) => Err(failure),
         };

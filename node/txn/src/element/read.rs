@@ -184,7 +184,7 @@ impl ReplicaSet {
     }
 
     /// Issues a new snapshot that includes everything applied, or returns the condition to wait for.
-    fn issue_snapshot(&self, state: &mut State) -> Result<Timestamp, Wait> {
+    pub(super) fn issue_snapshot(&self, state: &mut State) -> Result<Timestamp, Wait> {
         let (max_timestamp, horizon) = (state.max_timestamp, state.horizon);
         let leader = leader(state);
         leader.last_used = self.now();

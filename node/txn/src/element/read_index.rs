@@ -39,13 +39,17 @@ impl ReplicaSet {
     /// Confirms leadership if the request needs it. Contacts the other voters only if the leader has no lease, and the
     /// Raft vote that came with the request does not form a quorum with the leader's own.
     pub(super) async fn check_quorum_if_required(&self, quorum_check: QuorumCheck, term: Term) -> Result<(), Failure> {
+        if self.is_satisfied_without_messages(quorum_check, term) { Ok(()) } else { self.check_quorum(term).await }
+    }
+
+    pub(super) fn is_satisfied_without_messages(&self, quorum_check: QuorumCheck, term: Term) -> bool {
         let (QuorumCheck::Required(sender_vote) | QuorumCheck::UnlessLeased(sender_vote)) = quorum_check else {
-            return Ok(());
+            return true;
         };
-        let log = self.log()?;
-        let is_confirmed = sender_vote.is_some_and(|vote| log.is_confirmed_by(term, vote))
-            || log.leads_by_lease(term)
-            || (matches!(quorum_check, QuorumCheck::UnlessLeased(_)) && log.leads_by_short_lease(term));
-        if is_confirmed { Ok(()) } else { self.check_quorum(term).await }
+        self.log().is_ok_and(|log| {
+            sender_vote.is_some_and(|vote| log.is_confirmed_by(term, vote))
+                || log.leads_by_lease(term)
+                || (matches!(quorum_check, QuorumCheck::UnlessLeased(_)) && log.leads_by_short_lease(term))
+        })
     }
 }

@@ -1,8 +1,8 @@
 //! Reads the versions that a commit replaces, for the leader to log with it (rule 35, replaced versions).
 //!
-//! They are read without the mutex, and logged only if none of the keys was committed since. Validation refuses a write
-//! while another write to its key is staged, prepared or in flight, so the versions are still the newest when the
-//! commit is applied.
+//! They are read without the mutex, and logged only if none of the keys was committed since, or may be staged.
+//! Validation refuses a write while another write to its key is prepared or in flight, so the versions are still the
+//! newest when the commit is applied.
 
 use bytes::Bytes;
 use quorate_levels::Feature;
@@ -11,7 +11,7 @@ use super::ReplicaSet;
 use super::read::leader;
 use super::state::State;
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, Span, Write};
+use crate::protocol::{Failure, Write};
 use crate::store::replaced::ReplacedVersions;
 
 /// Versions that were read when the log was applied at least up to the timestamp `as_of`.
@@ -40,12 +40,12 @@ impl ReplicaSet {
         if leader(state).discard_proposal > read.as_of {
             return None;
         }
-        let commits = &mut state.recent_commits;
-        let is_current = read.as_of == state.max_timestamp
-            || (read.as_of >= commits.floor()
-                && writes
-                    .iter()
-                    .all(|write| commits.changed_since(&Span::key(write.key.clone()), read.as_of).is_none()));
+        // Apply stores the outcome of staged writes before it publishes it. In between, validation does not find them.
+        let is_staged = |key: &Bytes| state.staged.values().any(|staged| staged.first <= *key && *key <= staged.last);
+        if !state.staged.is_empty() && writes.iter().any(|write| is_staged(&write.key)) {
+            return None;
+        }
+        let is_current = state.are_unchanged_since(writes.iter().map(|write| &write.key), read.as_of);
         (is_current || self.options.faults.log_outdated_versions).then(|| read.versions.encoded.clone())
     }
 }

@@ -324,6 +324,18 @@ impl State {
         if self.is_satisfied(Wait::ProposalsDone(snapshot)) { self.covering_index } else { NO_INDEX }
     }
 
+    /// True only if none of the keys was committed after the log had been applied up to `as_of`.
+    pub(super) fn are_unchanged_since<'a>(
+        &mut self,
+        mut keys: impl Iterator<Item = &'a Bytes>,
+        as_of: Timestamp,
+    ) -> bool {
+        let commits = &mut self.recent_commits;
+        as_of == self.max_timestamp
+            || (as_of >= commits.floor()
+                && keys.all(|key| commits.changed_since(&Span::key(key.clone()), as_of).is_none()))
+    }
+
     fn is_satisfied(&self, wait: Wait) -> bool {
         match wait {
             Wait::Applied(index) => self.applied >= index,

@@ -16,6 +16,7 @@
 //! T: lock-table A               take an explicit lock on all keys of a set
 //! T: check ROW ENTRY            lock ROW so that it cannot be removed, and read ENTRY
 //! T: lock-and-check KEY ROW ENTRY   lock KEY, and unless it has a row, check ROW and ENTRY in the same request
+//! T: lock-and-release KEY ROW ENTRY the same, but release ROW again
 //! T: back-and-unlock N          roll a `weak` transaction back to a savepoint, and release its later locks
 //! T: counters                   print its read counters since the last such command
 //! T: view-then-lock KEY KEY     read one key in a view and lock the other a second later (REPEATABLE READ)

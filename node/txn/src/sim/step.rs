@@ -32,6 +32,8 @@ pub(super) enum Step {
     Check([String; 2]),
     /// A new key, a parent row and its entry.
     LockAndCheck([String; 3]),
+    /// As `LockAndCheck`, but the check is released instead of used.
+    LockAndRelease([String; 3]),
     Guard(String),
     LockRange(SetId),
     Unlock(u64),
@@ -77,6 +79,7 @@ impl Step {
             "for-key-share" => Step::LockRows { keys: words, mode: LockMode::KeyShare },
             "check" => Step::Check(words.try_into().map_err(|_| "which row and which entry?")?),
             "lock-and-check" => Step::LockAndCheck(words.try_into().map_err(|_| "which key, row and entry?")?),
+            "lock-and-release" => Step::LockAndRelease(words.try_into().map_err(|_| "which key, row and entry?")?),
             "for-share" => Step::LockRows { keys: words, mode: LockMode::Shared },
             "lock-table" => Step::LockRange(parse_set(words.first().ok_or("which set?")?)?),
             "guard" => Step::Guard(words.first().ok_or("which key?")?.clone()),
@@ -172,6 +175,12 @@ impl Step {
                 if stored[0].is_none() {
                     text.push(row(&entry, txn.check_keys(&[check]).await?[0][0].as_ref()));
                 }
+            }
+            Step::LockAndRelease([key, parent, entry]) => {
+                let set = set_of(&key);
+                txn.announce_checks(vec![KeyCheck { set, rows: vec![parent.into()], reads: vec![entry.into()] }]);
+                txn.lock_get(set, &[key.into()]).await?;
+                txn.release_checks_ahead().await?;
             }
             Step::LockRange(set) => {
                 let name = b'A' + set as u8 - 1;

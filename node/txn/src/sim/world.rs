@@ -277,6 +277,7 @@ impl World {
         };
         let network = Network::new(Arc::clone(&rng), network_faults, &sets);
         let mut options = faults.element_options();
+        options.serves_at_once = !seed.is_multiple_of(3);
         options.horizon_ahead = Duration::from_millis(*rng.pick(&[5, 50, 2000]));
         options.in_doubt_timeout = Duration::from_millis(*rng.pick(&[5, 50, 500]));
         // Far below the default, so that slow messages are enough to lose locks.

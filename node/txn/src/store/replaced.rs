@@ -110,13 +110,18 @@ pub(crate) fn read_replaced<'a>(
     }
     let head_length = reader.u32()? as usize;
     reader.append_to(buffer, head_length)?;
-    let (length, mut mask) = (reader.u32()? as usize, 0);
-    for (number, start) in (0..length).step_by(WORD).enumerate() {
-        mask = if number % 8 == 0 { reader.byte()? } else { mask >> 1 };
-        let end = length.min(start + WORD);
-        match mask & 1 {
-            0 => buffer.extend_from_slice(new.get(start..end).ok_or(DecodeError)?),
-            _ => reader.append_to(buffer, end - start)?,
+    let length = reader.u32()? as usize;
+    for group in (0..length).step_by(8 * WORD) {
+        let (mut mask, mut start, group_end) = (u32::from(reader.byte()?), group, length.min(group + 8 * WORD));
+        while start < group_end {
+            let differs = mask & 1 == 1;
+            let words = if differs { mask.trailing_ones() } else { mask.trailing_zeros().min(8) };
+            let end = group_end.min(start + words as usize * WORD);
+            match differs {
+                true => reader.append_to(buffer, end - start)?,
+                false => buffer.extend_from_slice(new.get(start..end).ok_or(DecodeError)?),
+            }
+            (mask, start) = (mask >> words, end);
         }
     }
     Ok(Replaced::Version(buffer))

@@ -2,6 +2,7 @@
 //! elements crash.
 
 mod apply;
+mod at_once;
 mod backlog;
 mod bulk;
 mod discard;

@@ -73,6 +73,26 @@ async fn a_version_that_changes_while_the_commit_waits_is_not_logged() {
 }
 
 #[tokio::test]
+async fn versions_are_not_logged_for_keys_that_are_staged_or_may_be_discarded() {
+    let set = set_at(Feature::ReplacedVersions.level()).await;
+    set.put(1, "k", "first").await;
+    let is_logged = |key| {
+        let writes = writes(&[(key, Some("new"))]);
+        let read = set.element.read_replaced_versions(&writes).unwrap().unwrap();
+        set.element.versions_to_log(&mut set.element.state.lock(), &read, &writes).is_some()
+    };
+    let staged = Arc::new(writes(&[("k", None)]));
+    set.call(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: staged }).await.unwrap();
+    assert!(!is_logged("k") && is_logged("other"));
+
+    let discard = Command::Discard { since: Timestamp::ZERO, ranges: vec![b("o")..b("p")] };
+    drop(set.element.lock_leader().unwrap().propose_now(set.element.log().unwrap(), &set.element.clock, discard));
+    assert!(!is_logged("other"));
+    set.apply_proposals().await;
+    assert!(is_logged("other"));
+}
+
+#[tokio::test]
 async fn an_insert_is_a_duplicate_only_of_a_live_row() {
     let set = set_at(Feature::ReplacedVersions.level()).await;
     let inserting = |txn| {
