@@ -13,6 +13,7 @@ use super::locks::Acquisition;
 use super::read::leader;
 use super::read_index::QuorumCheck;
 use super::state::State;
+use crate::clock::Timestamp;
 use crate::protocol::{
     LockRequest, LockedKeys, LockedRow, Operation, RESPONSE_BYTES_MAX, Reply, Request, Response, SenderVote, Term,
     TxnId, is_system_key,
@@ -20,6 +21,8 @@ use crate::protocol::{
 
 /// The most keys of a request. Their rows are read in the caller's task, and again if the attempt fails.
 const KEYS_MAX: usize = 2;
+
+type Rows = Vec<Option<LockedRow>>;
 
 impl ReplicaSet {
     /// Serves a request if that takes no waiting. `None` if it must be passed to [`ReplicaSet::serve`].
@@ -32,8 +35,7 @@ impl ReplicaSet {
     /// [`ReplicaSet::serve_at_once`] after the sender was recorded.
     pub(super) fn respond_at_once(&self, operation: &Operation, sender_vote: Option<SenderVote>) -> Option<Response> {
         let (term, reply) = match operation {
-            _ if !self.options.serves_at_once => None,
-            Operation::Snapshot { at: None, leader_check } => {
+            Operation::Snapshot { at: None, leader_check } if self.options.serves_at_once => {
                 self.snapshot_at_once(QuorumCheck::of(*leader_check, sender_vote))
             }
             Operation::LockRows(request) => self.lock_at_once(request, None),
@@ -55,29 +57,47 @@ impl ReplicaSet {
 
     /// `existing_only` is `None` for [`Operation::LockRows`].
     pub(super) fn lock_at_once(&self, request: &LockRequest, existing_only: Option<bool>) -> Option<(Term, Reply)> {
-        let LockRequest { wait_policy, keys, mode, skip_locked, at } = request;
-        let txn = wait_policy.txn?;
-        if !mode.is_exclusive() || *skip_locked || !(1..=KEYS_MAX).contains(&keys.len()) {
-            return None;
-        }
-        // The rows are read first, because an absent one may have to stay unlocked.
-        let read_at = self.state.lock().max_timestamp;
-        let (mut rows, mut bytes) = (Vec::<Option<LockedRow>>::with_capacity(keys.len()), 0);
+        let (read_at, rows) = self.read_before_locking(request, existing_only == Some(true))?;
+        self.lock_if_unchanged(request, existing_only, read_at, rows)
+    }
+
+    /// The rows of a request that may be served at once, and the timestamp up to which the log was applied before. They
+    /// are read first, because an absent one may have to stay unlocked.
+    pub(super) fn read_before_locking(&self, request: &LockRequest, existing_only: bool) -> Option<(Timestamp, Rows)> {
+        let LockRequest { keys, mode, skip_locked, .. } = request;
+        let is_simple = mode.is_exclusive() && !skip_locked && (1..=KEYS_MAX).contains(&keys.len());
+        let state = (is_simple && self.options.serves_at_once).then(|| self.state.lock())?;
+        let read_at = state.staged.is_empty().then_some(state.max_timestamp)?;
+        drop(state);
+        let (mut rows, mut bytes) = (Rows::with_capacity(keys.len()), 0);
         for key in keys {
             let row = self.store.newest(key).ok().filter(|_| bytes < RESPONSE_BYTES_MAX)?;
-            if existing_only == Some(true) && row.value.is_none() {
+            if existing_only && row.value.is_none() {
                 return None;
             }
             bytes += row.value.as_ref().map_or(0, Bytes::len);
             rows.push(Some(row));
         }
+        Some((read_at, rows))
+    }
 
+    pub(super) fn lock_if_unchanged(
+        &self,
+        request: &LockRequest,
+        existing_only: Option<bool>,
+        read_at: Timestamp,
+        rows: Rows,
+    ) -> Option<(Term, Reply)> {
+        let LockRequest { wait_policy, keys, mode, at, .. } = request;
+        let txn = wait_policy.txn?;
         let (now, mut state) = (self.now(), self.lock_leader_state().ok()?);
         check_may_lock(&mut state, txn, now).ok()?;
         if !is_uncontended(&state, txn, request) || !state.are_unchanged_since(keys.iter(), read_at) {
             return None;
         }
-        let snapshot = self.issue_snapshot(&mut state).ok().filter(|snapshot| at.is_none_or(|at| at <= *snapshot))?;
+        // A stamped row has no intent, so it may be stored before its commit is published.
+        let needed = rows.iter().flatten().map(|row| row.changed_at).chain(*at).max();
+        let snapshot = self.issue_snapshot(&mut state).ok().filter(|snapshot| needed <= Some(*snapshot))?;
         let (index, system_index) = (state.covering_index, self.system_index(&state));
         let (term, locks) = (leader(&mut state).term, &mut leader(&mut state).locks);
         if existing_only == Some(true) {

@@ -53,6 +53,8 @@ pub(super) struct ResidentRows {
     pool: Arc<ResidentPool>,
     map: Arc<RwLock<ExtentMap>>,
     credit: AtomicIsize,
+    /// System rows are loaded for free. This credit only keeps one that cannot be loaded from being tried every time.
+    system_credit: AtomicIsize,
     misses: AtomicUsize,
     /// Locked before `map`.
     activity: Mutex<Activity>,
@@ -85,8 +87,8 @@ impl RunningLoad {
 
 impl ResidentRows {
     pub(super) fn new(pool: &Arc<ResidentPool>) -> Self {
-        let (credit, misses, activity) = Default::default();
-        ResidentRows { pool: pool.clone(), map: pool.add_store(), credit, misses, activity }
+        let (credit, system_credit, misses, activity) = Default::default();
+        ResidentRows { pool: pool.clone(), map: pool.add_store(), credit, system_credit, misses, activity }
     }
 
     /// [`Kv::get`] in [`Family::Rows`].
@@ -168,17 +170,15 @@ impl ResidentRows {
 
     /// Counts a miss in the table of `key`. Returns whether it has loaded the extent for a scan from `boundary`.
     fn load_if_earned(&self, kv: &dyn Kv, key: &[u8], boundary: &[u8], reverse: bool) -> bool {
-        let price = match is_system_key(key) {
-            true => 0,
-            false if self.pool.is_full() => EVICTING_LOAD_PRICE,
-            false => LOAD_PRICE,
+        let (is_system, is_full) = (is_system_key(key), self.pool.is_full());
+        let (credit, price) = match is_system {
+            true => (&self.system_credit, 0),
+            false => (&self.credit, if is_full { EVICTING_LOAD_PRICE } else { LOAD_PRICE }),
         };
-        // System rows may overdraw the credit, but only so far that one which cannot be loaded is not tried every time.
-        let credit_min = if price == 0 { -CREDIT_MAX } else { price };
-        let is_passed_over = price == EVICTING_LOAD_PRICE
-            && !self.misses.fetch_add(1, Ordering::Relaxed).is_multiple_of(EVICTING_MISS_STRIDE);
-        if is_passed_over || self.credit.load(Ordering::Relaxed) < credit_min {
-            self.credit.fetch_add(1, Ordering::Relaxed);
+        let is_passed_over =
+            is_full && !is_system && !self.misses.fetch_add(1, Ordering::Relaxed).is_multiple_of(EVICTING_MISS_STRIDE);
+        if is_passed_over || credit.load(Ordering::Relaxed) < price {
+            credit.fetch_add(1, Ordering::Relaxed);
             return false;
         }
         uncharged(|| {
@@ -187,8 +187,8 @@ impl ResidentRows {
             let is_useful = if reverse { extent.keys.start < boundary } else { boundary < extent.keys.end };
             let is_loaded = self.finish_load(is_useful.then_some(extent));
             // The caller's own read of the new extent must not count as a hit.
-            let own_hit = if is_loaded && price > 0 { HIT_CREDIT } else { 0 };
-            self.credit.fetch_sub(if is_useful { price + own_hit } else { EVICTING_LOAD_PRICE }, Ordering::Relaxed);
+            let own_hit = if is_loaded && !is_system { HIT_CREDIT } else { 0 };
+            credit.fetch_sub(if is_useful { price + own_hit } else { EVICTING_LOAD_PRICE }, Ordering::Relaxed);
             is_loaded
         })
     }

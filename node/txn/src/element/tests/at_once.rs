@@ -82,3 +82,26 @@ async fn a_snapshot_that_needs_a_quorum_check_is_not_served_at_once() {
         assert_eq!(set.element.serve_at_once(&request).is_some(), is_served, "{leader_check:?}");
     }
 }
+
+#[tokio::test]
+async fn a_row_that_changes_between_its_read_and_its_lock_is_left_to_the_general_path() {
+    let set = TestSet::new();
+    set.put(1, "a", "old").await;
+    let (wait_policy, keys) = (wait_policy(Some(9)), vec![b("a")]);
+    let request = LockRequest { wait_policy, keys, mode: LockMode::Exclusive, skip_locked: false, at: None };
+    for (txn, changed, is_applied, is_locked) in [(2, "a", true, false), (3, "a", false, false), (4, "b", true, true)] {
+        set.snapshot().await;
+        let (read_at, rows) = set.element.read_before_locking(&request, false).unwrap();
+        set.hold_proposals(!is_applied);
+        let committed = set.send(commit(1, txn, Timestamp::ZERO, &[], &[(changed, Some("new"))]));
+        set.run_until_idle().await;
+        let reply = set.element.lock_if_unchanged(&request, None, read_at, rows);
+        assert_eq!((reply.is_some(), set.element.status().locking), (is_locked, usize::from(is_locked)), "{txn}");
+        if let Some((_, Reply::LockedRows { snapshot, index, .. })) = reply {
+            assert!(index == set.element.applied() && snapshot >= set.element.state.lock().max_timestamp);
+        }
+        set.hold_proposals(false);
+        set.apply_proposals().await;
+        assert!(committed.await.unwrap().result.is_ok());
+    }
+}

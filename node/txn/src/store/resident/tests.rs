@@ -234,6 +234,16 @@ fn a_system_row_is_resident_from_its_first_read() {
 }
 
 #[test]
+fn a_system_row_that_is_too_large_is_rarely_tried_and_keeps_no_table_from_loading() {
+    let store = Fixture::new(&pool(1 << 20));
+    store.put(1, [5], &vec![7; VALUE_BYTES_MAX + 1]);
+    store.put(TABLE, [5], b"row");
+    let read = || (0..100).for_each(|_| assert!(store.get(&key(1, 5)).and(store.get(&key(TABLE, 5))).is_some()));
+    assert_eq!(store.count(read).1, 2);
+    assert_eq!(store.count(read), (100, 0));
+}
+
+#[test]
 fn random_reads_of_a_large_table_load_rarely_and_leave_a_hot_table_resident() {
     let (store, rng, row) = (Fixture::new(&pool(256 << 10)), Rng::new(1), version(Some(&[7; 100])));
     store.put(TABLE, 0..200_000, &row);
@@ -333,7 +343,7 @@ fn large_values_large_batches_and_piles_of_deletions_are_not_kept() {
     for (count, per_batch, value) in
         [(1, 1, &large), (4 * UPDATED_KEYS_MAX, usize::MAX, &vec![7]), (1000, 1, &deletion)]
     {
-        store.rows.credit.store(0, Ordering::Relaxed);
+        store.rows.system_credit.store(0, Ordering::Relaxed);
         let mut clear = Batch::default();
         clear.delete_range(Family::Rows, key(1, 0), key(2, 0));
         store.rows.write(&*store.kv, &clear).unwrap();
