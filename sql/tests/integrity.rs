@@ -10,6 +10,7 @@ mod inlined_functions;
 mod inverted;
 mod key_conditions;
 mod large_cascades;
+mod large_changes;
 mod needless_work;
 mod pace;
 mod parameter_values;

@@ -687,6 +687,11 @@ impl StatementContext {
         Binder::new(&self.catalog, self, Positions::NONE, &[])
     }
 
+    /// The bytes that work outside a plan may hold before it spills.
+    pub(super) fn spill_threshold(&self) -> usize {
+        self.settings.work_memory().unwrap_or(usize::MAX).min(self.session_state.work_memory)
+    }
+
     pub(super) fn deferred(&self) -> MutexGuard<'_, Deferred> {
         self.session_state.deferred()
     }

@@ -13,6 +13,7 @@ use super::dml::copy::{CopyInState, CopyOutState};
 use super::dml::deferred::set_constraints;
 use super::dml::merge::merge;
 use super::dml::parts::run_parts;
+use super::dml::returned_rows::ReturnedRows;
 use super::dml::write::{Written, change, insert};
 use super::query::{Frame, Reader, Run, SelectStream, evaluate};
 use super::rows::memory;
@@ -57,7 +58,7 @@ pub(crate) enum Outcome {
     /// All result rows of a finished statement, such as those of RETURNING, and its command tag.
     Written(Vec<Row>, CommandTag),
     /// The same, if not all rows fit into memory.
-    Spilled(Box<Written>, CommandTag),
+    Spilled(Box<ReturnedRows>, CommandTag),
     Done(CommandTag),
     /// The statement is complete except for an index, which is built after the commit.
     Building(CommandTag, Build),
@@ -68,10 +69,10 @@ pub(crate) enum Outcome {
 impl Outcome {
     fn of_write(command: &'static str, written: Written) -> Outcome {
         let tag = CommandTag::counted(command, written.count);
-        if written.spilled.is_some() {
-            Outcome::Spilled(Box::new(written), tag)
+        if written.rows.spilled.is_some() {
+            Outcome::Spilled(Box::new(written.rows), tag)
         } else {
-            Outcome::Written(written.rows, tag)
+            Outcome::Written(written.rows.first, tag)
         }
     }
 

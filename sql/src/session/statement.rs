@@ -457,8 +457,8 @@ impl Session {
             Outcome::Written(rows, tag) if run.plan.columns.is_some() => {
                 Execution::Rows(RowStream::from_rows(run.plan.columns.clone(), rows, tag))
             }
-            Outcome::Spilled(written, tag) => {
-                Execution::Rows(RowStream::from_spilled(run.plan.columns.clone(), *written, tag))
+            Outcome::Spilled(rows, tag) => {
+                Execution::Rows(RowStream::from_spilled(run.plan.columns.clone(), *rows, tag))
             }
             Outcome::Written(_, tag) | Outcome::Done(tag) | Outcome::Building(tag, _) => Execution::Done(tag),
             Outcome::CopyIn(state) => {

@@ -21,7 +21,7 @@ use crate::exec::context::TopLevel;
 use crate::exec::context::cursors::CursorMove;
 use crate::exec::context::read_points::{ReadPoint, may_read};
 use crate::exec::dml::copy::{CopyInState, CopyLines, CopyOutState};
-use crate::exec::dml::write::Written;
+use crate::exec::dml::returned_rows::ReturnedRows;
 use crate::exec::routines::Suspended;
 use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::validate_error;
@@ -108,9 +108,9 @@ impl RowStream {
         }
     }
 
-    pub(super) fn from_spilled(columns: Option<Arc<[Column]>>, written: Written, tag: CommandTag) -> RowStream {
-        let spooled = Vec::from_iter(written.spilled.map(|spool| spool.into_reader()));
-        RowStream { spooled, ..RowStream::from_rows(columns, written.rows, tag) }
+    pub(super) fn from_spilled(columns: Option<Arc<[Column]>>, rows: ReturnedRows, tag: CommandTag) -> RowStream {
+        let spooled = Vec::from_iter(rows.spilled.map(|spool| spool.into_reader()));
+        RowStream { spooled, ..RowStream::from_rows(columns, rows.first, tag) }
     }
 
     /// The next `count` rows of a cursor.

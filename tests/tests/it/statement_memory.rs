@@ -306,3 +306,26 @@ mod long {
         grid.finish().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ctes_transition_tables_and_deferred_triggers_take_more_rows_than_fit_in_memory() {
+    let config = "memory_limit = '128MiB'\ntransaction_memory = '8MiB'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let setup = "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE archive (LIKE t INCLUDING ALL);
+        INSERT INTO t SELECT i, repeat(md5(i::text), 200) FROM generate_series(1, 20000) i;
+        CREATE TABLE seen (bytes bigint);
+        CREATE FUNCTION see_table() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO seen SELECT sum(octet_length(v)) FROM added; RETURN NULL; END';
+        CREATE FUNCTION see_row() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO seen VALUES (octet_length(OLD.v)); RETURN NULL; END';
+        CREATE TRIGGER a AFTER INSERT ON archive REFERENCING NEW TABLE added EXECUTE FUNCTION see_table();
+        CREATE CONSTRAINT TRIGGER b AFTER DELETE ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION see_row()";
+    session.batch(setup).await.unwrap();
+    let bytes = session.number("SELECT sum(octet_length(v)) FROM t").await.unwrap();
+    session.batch("WITH d AS (DELETE FROM t RETURNING *) INSERT INTO archive SELECT * FROM d").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
+    assert_eq!(session.number("SELECT sum(octet_length(v)) FROM archive").await.unwrap(), bytes);
+    assert_eq!(session.number("SELECT sum(bytes) FROM seen").await.unwrap(), 2 * bytes);
+    grid.finish().await;
+}

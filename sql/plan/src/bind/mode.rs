@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use super::privileges::CheckedAs;
 use crate::catalog::PinnedNames;
-use crate::logical::expression::Expr;
+use crate::logical::expression::{Expr, RelationRows};
 use crate::parse::Positions;
 use crate::parse::plpgsql::VariableConflict;
 use crate::response::Column;
 use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
-use crate::value::{Row, Value};
+use crate::value::Value;
 
 /// The settings under which a part of a statement is bound.
 #[derive(Clone, Default)]
@@ -126,5 +126,5 @@ pub trait Variables: Sync {
 #[derive(Clone, Debug)]
 pub struct NamedRelation {
     pub columns: Arc<[Column]>,
-    pub rows: Arc<Vec<Row>>,
+    pub rows: Arc<dyn RelationRows>,
 }

@@ -17,7 +17,7 @@ use super::routine_result::ResultType;
 use super::typed_expr::{DEFAULT, is_collatable};
 use crate::catalog::Address;
 use crate::error::{Error, SqlState};
-use crate::logical::expression::Expr;
+use crate::logical::expression::{Expr, RelationRows};
 use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::statement::BoundStatement;
@@ -68,7 +68,7 @@ impl NestedPlan {
     }
 
     /// The rows of its named relations, each with the InitPlan whose result they are.
-    pub fn relations(&self, variables: &dyn Variables) -> Vec<(usize, Arc<Vec<Row>>)> {
+    pub fn relations(&self, variables: &dyn Variables) -> Vec<(usize, Arc<dyn RelationRows>)> {
         self.relations.iter().filter_map(|used| Some((used.init_plan, variables.relation(&used.name)?.rows))).collect()
     }
 }

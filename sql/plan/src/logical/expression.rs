@@ -5,6 +5,7 @@
 //! are implemented in the crates below; only the forms that do not evaluate all their arguments are here.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use super::relational::Subquery;
@@ -49,13 +50,31 @@ fn check_interrupt_before(operand: &Value) -> Result<(), Error> {
     }
 }
 
+/// The complete rows of a data-modifying CTE or a transition table, which may be on disk.
+pub trait RelationRows: Send + Sync {
+    /// The number of rows.
+    fn count(&self) -> usize;
+
+    /// A batch of the rows from `position` on. It is empty only at the end.
+    ///
+    /// # Errors
+    /// A temporary file cannot be read, or the statement is interrupted.
+    fn batch(&self, position: usize) -> Result<Vec<Row>, Error>;
+}
+
+impl fmt::Debug for dyn RelationRows {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} rows", self.count())
+    }
+}
+
 /// The result of an InitPlan.
 #[derive(Clone, Debug)]
 pub enum ExecParam {
     /// A value.
     Value(Value),
     /// The rows of a relation.
-    Rows(Arc<Vec<Row>>),
+    Rows(Arc<dyn RelationRows>),
     /// A data error. It is raised only when the result is read, because a CASE may never reach it.
     Failed(Error),
     /// Filled when a [`Callee::Subquery`] is first evaluated.
@@ -81,7 +100,7 @@ impl ExecParam {
     ///
     /// # Errors
     /// The one that working them out ended with.
-    pub fn rows(&self) -> Result<Arc<Vec<Row>>, Error> {
+    pub fn rows(&self) -> Result<Arc<dyn RelationRows>, Error> {
         match self {
             ExecParam::Rows(rows) => Ok(rows.clone()),
             ExecParam::Failed(error) => Err(error.clone()),

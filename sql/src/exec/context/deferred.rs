@@ -1,12 +1,19 @@
 //! The constraint checks and trigger events that a transaction has deferred, and the modes of SET CONSTRAINTS.
+//!
+//! Both are appended to spools, and take no memory beyond those. Completed entries stay, because a rollback to a
+//! savepoint can make them pending again. One position tells which entries of a constraint or trigger are completed,
+//! since they complete in queue order: every SET CONSTRAINTS and the commit begin at the first entry that is due.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
+use super::StatementContext;
 use crate::catalog::{Catalog, Constraint, Table, Trigger};
-use crate::error::{Error, SqlState};
+use crate::error::Error;
+use crate::exec::spill::{Spool, SpoolSpace};
 use crate::parse::ddl::{Timing, TriggerEvent};
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 /// The limit on constraint values that are queued unchecked. Beyond it, each statement checks its own values at once,
 /// and queues only those that have no parent row.
@@ -26,31 +33,51 @@ impl Modes {
     }
 }
 
-#[derive(Debug)]
-enum Pending {
-    Check(ConstraintCheck),
-    Event(DeferredEvent),
+/// The ids of a table and of one of its triggers.
+type TriggerId = (u32, u32);
+
+/// The events of one trigger that have not fired. There is at least one.
+#[derive(Clone, Copy)]
+struct OpenEvents {
+    timing: Timing,
+    /// The trigger's events before this position have fired.
+    from: usize,
+    count: usize,
 }
 
-#[derive(Debug, Default)]
+/// The constraint, `is_from_parent` and the table of a [`ConstraintCheck`].
+type CheckId = (u32, bool, u32);
+
+struct QueuedValues {
+    values: Spool,
+    /// The values before this position have passed.
+    passed: usize,
+}
+
+#[derive(Default)]
 pub(crate) struct Deferred {
     modes: Modes,
-    /// Completed entries stay, because a rollback to a savepoint can make them pending again.
-    pending: Vec<Pending>,
-    /// The number of events plus the number of values in checks.
-    size: usize,
-    /// The indexes of the entries of `pending` that are not completed yet. All other indexes are in `completed`, in the
-    /// order of completion.
-    open: BTreeSet<usize>,
-    completed: Vec<usize>,
+    space: Option<Arc<SpoolSpace>>,
+    /// See [`DeferredEvent::encode`].
+    events: Option<Box<Spool>>,
+    open_events: BTreeMap<TriggerId, OpenEvents>,
+    checks: BTreeMap<CheckId, QueuedValues>,
 }
 
 /// The state that a rollback to a savepoint restores.
 pub(crate) struct DeferredMark {
     modes: Modes,
-    pending: usize,
-    size: usize,
-    completed: usize,
+    events: usize,
+    open_events: BTreeMap<TriggerId, OpenEvents>,
+    /// The positions of the values that were pending.
+    checks: BTreeMap<CheckId, Range<usize>>,
+}
+
+/// The queued values of one check that have not passed yet.
+pub(crate) struct OpenCheck {
+    /// Has no values.
+    pub(crate) check: ConstraintCheck,
+    pub(crate) positions: Range<usize>,
 }
 
 impl Deferred {
@@ -72,104 +99,143 @@ impl Deferred {
 
     /// Whether a check is deferred, and small enough to be queued without being tried first.
     pub(crate) fn can_queue_unchecked(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
-        self.defers(constraint_check, catalog) && self.size + constraint_check.values.len() <= UNCHECKED_MAX
+        let queued = || self.event_count() + self.checks.values().map(|it| it.values.len()).sum::<usize>();
+        self.defers(constraint_check, catalog) && queued() + constraint_check.values.len() <= UNCHECKED_MAX
     }
 
     pub(crate) fn defers_trigger(&self, trigger: &Trigger) -> bool {
         trigger.constraint.is_some_and(|timing| self.modes.defers(trigger.id, timing))
     }
 
-    pub(crate) fn queue_check(&mut self, constraint_check: ConstraintCheck) -> Result<(), Error> {
-        self.size += constraint_check.values.len();
-        self.push(Pending::Check(constraint_check));
-        check_pending_limit(self.size)
+    fn event_count(&self) -> usize {
+        self.events.as_deref().map_or(0, Spool::len)
     }
 
-    pub(crate) fn queue_event(&mut self, event: DeferredEvent) -> Result<(), Error> {
-        self.size += 1;
-        self.push(Pending::Event(event));
-        check_pending_limit(self.size)
+    /// Errors: 53100 if the values do not fit on disk.
+    pub(crate) fn queue_check(&mut self, check: ConstraintCheck, context: &StatementContext) -> Result<(), Error> {
+        let new = || QueuedValues { values: new_spool(&mut self.space, context), passed: 0 };
+        self.checks.entry(check.id()).or_insert_with(new).values.extend(check.values)
     }
 
-    fn push(&mut self, pending: Pending) {
-        self.open.insert(self.pending.len());
-        self.pending.push(pending);
+    /// Queues an event with its old and its new row. Errors: 53100 if it does not fit on disk.
+    pub(crate) fn queue_event(
+        &mut self,
+        (table, trigger): (&Table, &Trigger),
+        event: TriggerEvent,
+        rows: [Option<&[Value]>; 2],
+        context: &StatementContext,
+    ) -> Result<(), Error> {
+        let events = self.events.get_or_insert_with(|| Box::new(new_spool(&mut self.space, context)));
+        let first = OpenEvents { timing: trigger.constraint.unwrap_or_default(), from: events.len(), count: 0 };
+        self.open_events.entry((table.id, trigger.id)).or_insert(first).count += 1;
+        events.push(DeferredEvent::encode((table.id, trigger.id), event, rows))
     }
 
-    pub(crate) fn open_checks(&self) -> impl Iterator<Item = (usize, &ConstraintCheck)> {
-        self.open
-            .iter()
-            .filter_map(|index| if let Pending::Check(it) = &self.pending[*index] { Some((*index, it)) } else { None })
+    pub(crate) fn open_checks(&self) -> impl Iterator<Item = OpenCheck> {
+        let open = self.checks.iter().filter(|(_, queued)| queued.passed < queued.values.len());
+        open.map(|(&(constraint, is_from_parent, table), queued)| OpenCheck {
+            check: ConstraintCheck { table, constraint, values: Vec::new(), is_from_parent },
+            positions: queued.passed..queued.values.len(),
+        })
     }
 
-    fn open_events(&self, from: usize) -> impl Iterator<Item = (usize, &DeferredEvent)> {
-        let indexes = self.open.range(from..);
-        indexes
-            .filter_map(|index| if let Pending::Event(it) = &self.pending[*index] { Some((*index, it)) } else { None })
+    /// The first batch of a check's values at `positions`, which then lose those. `None` at the end.
+    pub(crate) fn next_values(
+        &self,
+        check: &ConstraintCheck,
+        positions: &mut Range<usize>,
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let Some(queued) = self.checks.get(&check.id()).filter(|_| positions.start < positions.end) else {
+            return Ok(None);
+        };
+        let mut values = queued.values.read(positions.start)?.into_owned();
+        values.truncate(positions.len());
+        positions.start += values.len();
+        Ok(Some(values))
+    }
+
+    pub(crate) fn complete_check(&mut self, open: &OpenCheck) {
+        if let Some(queued) = self.checks.get_mut(&open.check.id()) {
+            queued.passed = queued.passed.max(open.positions.end);
+        }
     }
 
     pub(crate) fn tables_with_events(&self) -> BTreeSet<u32> {
-        self.open_events(0).map(|(_, event)| event.table).collect()
+        self.open_events.keys().map(|(table, _)| *table).collect()
     }
 
-    /// Takes the first open event from index `from` on. Deferred events count only if `all` is set. The event is marked
-    /// as completed before it fires, so that a SET CONSTRAINTS in its trigger does not fire it again.
-    pub(crate) fn take_event(&mut self, from: usize, all: bool) -> Option<(usize, DeferredEvent)> {
-        let due = self.open_events(from).find(|(_, event)| all || !self.modes.defers(event.trigger, event.timing));
-        let (index, event) = due.map(|(index, event)| (index, event.clone()))?;
-        self.clear(vec![index]);
-        Some((index, event))
+    /// A batch of events from `position` or later, and the position of its first. `None` if no event from there on is
+    /// due. Deferred events are due only if `all` is set.
+    pub(crate) fn next_events(&self, position: usize, all: bool) -> Result<Option<(usize, Vec<DeferredEvent>)>, Error> {
+        let due =
+            self.open_events.iter().filter(|((_, trigger), open)| all || !self.modes.defers(*trigger, open.timing));
+        let Some((first, events)) = due.map(|(_, open)| open.from.max(position)).min().zip(self.events.as_ref()) else {
+            return Ok(None);
+        };
+        let batch = events.read(first)?.into_owned().into_iter().map(DeferredEvent::decode);
+        let batch: Vec<DeferredEvent> = batch.collect::<Result<_, _>>()?;
+        Ok((!batch.is_empty()).then_some((first, batch)))
+    }
+
+    /// Whether the event at this position is due and has not fired. It then counts as fired, so that a SET CONSTRAINTS
+    /// in its trigger does not fire it again.
+    pub(crate) fn take_event(&mut self, position: usize, event: &DeferredEvent, all: bool) -> bool {
+        let id = (event.table, event.trigger);
+        let Some(open) = self.open_events.get_mut(&id) else { return false };
+        if position < open.from || (!all && self.modes.defers(event.trigger, open.timing)) {
+            return false;
+        }
+        (open.from, open.count) = (position + 1, open.count - 1);
+        if open.count == 0 {
+            self.open_events.remove(&id);
+        }
+        true
     }
 
     /// Returns to the state at the start of a transaction. Most transactions never change that state.
     pub(crate) fn reset(&mut self) {
-        let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, completed: _ } = self;
-        // The ignored fields change only together with `pending`. Test the capacity of `pending` instead of its length,
-        // because a rollback to a savepoint can empty it without freeing its memory.
-        if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
+        // The other fields are empty without a space.
+        if self.modes.all.is_some() || !self.modes.by_id.is_empty() || self.space.is_some() {
             *self = Deferred::default();
         }
     }
 
     pub(crate) fn has_pending_checks(&self) -> bool {
-        !self.open.is_empty()
+        !self.open_events.is_empty() || self.open_checks().next().is_some()
     }
 
     pub(crate) fn is_pending(&self, constraint: u32) -> bool {
-        self.open_checks().any(|(_, constraint_check)| constraint_check.constraint == constraint)
-    }
-
-    /// Marks these entries of `pending` as completed.
-    pub(crate) fn clear(&mut self, indexes: Vec<usize>) {
-        self.completed.extend(indexes.into_iter().filter(|index| self.open.remove(index)));
+        self.open_checks().any(|open| open.check.constraint == constraint)
     }
 
     pub(crate) fn mark(&self) -> DeferredMark {
+        let mut checks = BTreeMap::new();
+        checks.extend(self.checks.iter().map(|(id, queued)| (*id, queued.passed..queued.values.len())));
         DeferredMark {
             modes: self.modes.clone(),
-            pending: self.pending.len(),
-            size: self.size,
-            completed: self.completed.len(),
+            events: self.event_count(),
+            open_events: self.open_events.clone(),
+            checks,
         }
     }
 
+    /// The mark must be of this transaction, and no earlier one may have been restored since it was taken.
     pub(crate) fn restore(&mut self, mark: &DeferredMark) {
-        self.pending.truncate(mark.pending);
-        self.open.extend(self.completed.drain(mark.completed.min(self.completed.len())..));
-        drop(self.open.split_off(&mark.pending));
-        (self.modes, self.size) = (mark.modes.clone(), mark.size);
+        (self.modes, self.open_events) = (mark.modes.clone(), mark.open_events.clone());
+        self.events.take_if(|_| mark.events == 0);
+        self.events.iter_mut().for_each(|events| events.truncate(mark.events));
+        self.checks.retain(|id, queued| {
+            let Some(pending) = mark.checks.get(id) else { return false };
+            queued.values.truncate(pending.end);
+            queued.passed = pending.start;
+            true
+        });
     }
 }
 
-/// The limit on the keys that a statement or a transaction keeps for later checks. Each takes about 100 bytes.
-const PENDING_KEYS_MAX: usize = 5_000_000;
-
-pub(crate) fn check_pending_limit(keys: usize) -> Result<(), Error> {
-    if keys <= PENDING_KEYS_MAX {
-        return Ok(());
-    }
-    let message = format!("more than {PENDING_KEYS_MAX} keys have pending constraint checks");
-    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Change the rows in several transactions."))
+fn new_spool(space: &mut Option<Arc<SpoolSpace>>, context: &StatementContext) -> Spool {
+    let new = || SpoolSpace::new(context.session_state.scratch.clone(), context.spill_threshold());
+    Spool::new(space.get_or_insert_with(new))
 }
 
 /// Values for which a constraint may be violated.
@@ -183,6 +249,10 @@ pub(crate) struct ConstraintCheck {
 }
 
 impl ConstraintCheck {
+    fn id(&self) -> CheckId {
+        (self.constraint, self.is_from_parent, self.table)
+    }
+
     /// The constraint and its table; `None` if it has been dropped.
     pub(crate) fn constraint<'c>(&self, catalog: &'c Catalog) -> Option<(&'c Table, Constraint<'c>)> {
         let table = catalog.table_by_id(self.table)?;
@@ -190,13 +260,39 @@ impl ConstraintCheck {
     }
 }
 
-/// A deferred trigger event. DDL cannot change the table's columns while it is pending, so the event's `rows` stay
-/// valid.
-#[derive(Clone, Debug)]
+/// A deferred trigger event. DDL cannot change the table's columns while it is pending, so its rows stay valid.
 pub(crate) struct DeferredEvent {
     pub table: u32,
     pub trigger: u32,
-    pub timing: Timing,
     pub event: TriggerEvent,
-    pub rows: Arc<[Option<Row>; 2]>,
+    /// The values of the old row if any, and then those of the new row if any.
+    values: Row,
+}
+
+impl DeferredEvent {
+    const EVENTS: [TriggerEvent; 3] = [TriggerEvent::Insert, TriggerEvent::Delete, TriggerEvent::Update];
+
+    /// The values of the rows, followed by the table, the trigger and the event.
+    fn encode((table, trigger): TriggerId, event: TriggerEvent, rows: [Option<&[Value]>; 2]) -> Row {
+        let numbers = [table, trigger, event as u32].map(|number| Value::Int64(number.into()));
+        rows.into_iter().flatten().flatten().cloned().chain(numbers).collect()
+    }
+
+    fn decode(mut values: Row) -> Result<DeferredEvent, Error> {
+        let mut number = || u32::try_from(values.pop()?.as_i64()?).ok();
+        let event = number().and_then(|number| Self::EVENTS.into_iter().find(|event| *event as u32 == number));
+        let (Some(event), Some(trigger), Some(table)) = (event, number(), number()) else {
+            return Err(Error::internal("a deferred trigger event is damaged"));
+        };
+        Ok(DeferredEvent { table, trigger, event, values })
+    }
+
+    /// The old and the new row.
+    pub(crate) fn rows(&self) -> [Option<&[Value]>; 2] {
+        match self.event {
+            TriggerEvent::Insert => [None, Some(&self.values)],
+            TriggerEvent::Update => <[_; 2]>::from(self.values.split_at(self.values.len() / 2)).map(Some),
+            TriggerEvent::Delete | TriggerEvent::Truncate => [Some(&self.values), None],
+        }
+    }
 }

@@ -11,6 +11,7 @@ use super::StatementContext;
 use crate::catalog::{Routine, Table, Trigger};
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
+use crate::logical::expression::RelationRows;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
@@ -22,8 +23,8 @@ pub(crate) struct TriggerCall<'a> {
     pub operation: &'static str,
     pub old: Option<&'a [Value]>,
     pub new: Option<&'a [Value]>,
-    pub old_table: Option<Arc<Vec<Row>>>,
-    pub new_table: Option<Arc<Vec<Row>>>,
+    pub old_table: Option<Arc<dyn RelationRows>>,
+    pub new_table: Option<Arc<dyn RelationRows>>,
 }
 
 /// Lets the executor's lower layers call routines without depending on the interpreters above them.

@@ -15,11 +15,11 @@ use super::new_keys::NewKeys;
 use super::read_points::{ReadPoint, ReadPoints};
 use crate::catalog::{Catalog, Rights, Routine};
 use crate::error::Error;
+use crate::logical::expression::RelationRows;
 use crate::response::NoticeMessage;
 use crate::settings::{Mark, SharedSettings};
 use crate::storage::Transaction;
 use crate::types::Type;
-use crate::value::Row;
 
 /// The number of compiled routines that a session keeps.
 const COMPILED_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub(crate) struct Nesting {
     /// Set if routines may write while the statement reads.
     pub read_point: Option<Arc<ReadPoint>>,
     /// The rows of the statement's named relations, such as transition tables, by init plan number.
-    pub relations: Vec<(usize, Arc<Vec<Row>>)>,
+    pub relations: Vec<(usize, Arc<dyn RelationRows>)>,
     /// The statement belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
     pub shares_snapshot: bool,
     /// An enclosing routine is STABLE or IMMUTABLE, so its caller's plan does not expect writes.

@@ -1,12 +1,11 @@
 //! SET CONSTRAINTS, and running the constraint checks and triggers that a transaction has deferred.
 
-use std::collections::BTreeMap;
-
+use super::parent_keys::ParentKeys;
 use crate::cancel::{check_interrupt, yield_now};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
-use crate::exec::context::deferred::ConstraintCheck;
+use crate::exec::context::deferred::OpenCheck;
 use crate::exec::query::evaluate::placeholder_run;
 use crate::exec::rows::BATCH_ROWS;
 use crate::parse::TableName;
@@ -49,44 +48,48 @@ pub(crate) async fn run_deferred_checks_early(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let open: Vec<(usize, ConstraintCheck)> =
-        context.deferred().open_checks().filter(|(_, it)| !it.is_from_parent).map(|(i, it)| (i, it.clone())).collect();
-    let (mut positions, mut merged) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
-    for (position, mut constraint_check) in open {
-        positions.push(position);
-        let values = std::mem::take(&mut constraint_check.values);
-        merged.entry(constraint_check.constraint).or_insert(constraint_check).values.extend(values);
+    let open = Vec::from_iter(context.deferred().open_checks().filter(|open| !open.check.is_from_parent));
+    for open in open {
+        let remaining = narrow(&open, context, transaction).await?;
+        if remaining.as_parents().len() < open.positions.len() {
+            context.deferred().complete_check(&open);
+            open.check.defer(remaining.as_parents(), context)?;
+        }
     }
-    let (before, mut remaining) =
-        (merged.values().map(|constraint_check| constraint_check.values.len()).sum::<usize>(), Vec::new());
-    for mut constraint_check in merged.into_values() {
-        constraint_check.narrow(context, transaction).await?;
-        remaining.extend((!constraint_check.values.is_empty()).then_some(constraint_check));
-    }
-    if remaining.iter().map(|constraint_check| constraint_check.values.len()).sum::<usize>() == before {
-        return Ok(());
-    }
-    let mut deferred = context.deferred();
-    deferred.clear(positions);
-    remaining.into_iter().try_for_each(|constraint_check| deferred.queue_check(constraint_check))
+    Ok(())
+}
+
+/// The queued values that may violate their constraint.
+async fn narrow(
+    open: &OpenCheck,
+    context: &StatementContext,
+    transaction: &mut dyn Transaction,
+) -> Result<ParentKeys, Error> {
+    let mut positions = open.positions.clone();
+    let next_batch = || context.deferred().next_values(&open.check, &mut positions);
+    open.check.narrow_batches(next_batch, context, transaction).await
 }
 
 /// Fires the pending triggers, including those that they queue in turn. Deferred ones fire only if `all` is set.
 async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    let mut next = context.deferred().take_event(0, all);
+    let mut next = context.deferred().next_events(0, all)?;
     if next.is_none() {
         return Ok(());
     }
     let mut run = placeholder_run(context)?;
-    while let Some((position, event)) = next {
-        check_interrupt()?;
-        // An earlier trigger may have run DDL.
-        run.context.catalog = transaction.catalog().read().await?;
-        event.fire(&run, transaction).await?;
-        if position.is_multiple_of(BATCH_ROWS) {
-            yield_now().await;
+    while let Some((first, events)) = next {
+        for (position, event) in (first..).zip(&events) {
+            check_interrupt()?;
+            if context.deferred().take_event(position, event, all) {
+                // An earlier trigger may have run DDL.
+                run.context.catalog = transaction.catalog().read().await?;
+                event.fire(&run, transaction).await?;
+            }
+            if position.is_multiple_of(BATCH_ROWS) {
+                yield_now().await;
+            }
         }
-        next = context.deferred().take_event(position, all);
+        next = context.deferred().next_events(first + events.len(), all)?;
     }
     Ok(())
 }
@@ -99,26 +102,14 @@ pub(crate) async fn run_deferred(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     Box::pin(fire_events(all, context, transaction)).await?;
-    // The checks of one constraint are merged, because each search for child rows may need a table scan.
-    let mut due: BTreeMap<(u32, bool), ConstraintCheck> = BTreeMap::new();
-    let mut positions = Vec::new();
-    {
+    let due = {
         let deferred = context.deferred();
-        for (position, constraint_check) in deferred.open_checks() {
-            if !all && deferred.defers(constraint_check, &context.catalog) {
-                continue;
-            }
-            positions.push(position);
-            let merged = due
-                .entry((constraint_check.constraint, constraint_check.is_from_parent))
-                .or_insert(ConstraintCheck { values: Vec::new(), ..*constraint_check });
-            merged.values.extend_from_slice(&constraint_check.values);
-        }
+        Vec::from_iter(deferred.open_checks().filter(|open| all || !deferred.defers(&open.check, &context.catalog)))
+    };
+    for open in &due {
+        let remaining = narrow(open, context, transaction).await?;
+        open.check.report_violation(remaining.as_parents(), false, context, transaction).await?;
     }
-    for mut constraint_check in due.into_values() {
-        constraint_check.narrow(context, transaction).await?;
-        constraint_check.report_violation(false, context, transaction).await?;
-    }
-    context.deferred().clear(positions);
+    due.iter().for_each(|open| context.deferred().complete_check(open));
     Ok(())
 }

@@ -25,7 +25,7 @@ use crate::catalog::definition::column_list;
 use crate::catalog::{Catalog, Constraint, ForeignKey, Index, Link, Role, Table, show_values};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
-use crate::exec::context::deferred::{ConstraintCheck, check_pending_limit};
+use crate::exec::context::deferred::ConstraintCheck;
 use crate::exec::query::index_reader::row_keys_of;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::rows::is_identical;
@@ -42,10 +42,18 @@ struct RemovedKeys {
     updated: ParentKeys,
 }
 
+/// The values that were written under one constraint.
+#[derive(Default)]
+struct AddedValues {
+    unchecked: Vec<Row>,
+    /// The values that have failed a check. They are checked again at the end of the statement.
+    unresolved: ParentKeys,
+}
+
 /// A check that is due after the referential actions.
 enum DueCheck {
     InMemory(ConstraintCheck),
-    /// A check without values, and the spilled parents whose keys it must get.
+    /// A check without values, and the spilled values or parents that it must get.
     Spilled(ConstraintCheck, ParentKeys),
 }
 
@@ -53,11 +61,9 @@ enum DueCheck {
 #[derive(Default)]
 pub(crate) struct PendingConstraintChecks {
     /// The values that were written, by constraint.
-    added: BTreeMap<u32, Vec<Row>>,
+    added: BTreeMap<u32, AddedValues>,
     /// The referenced keys that were removed, by foreign key and child table.
     removed: BTreeMap<(u32, u32), RemovedKeys>,
-    /// The number of values in `added` that failed their last check.
-    unresolved: usize,
 }
 
 impl PendingConstraintChecks {
@@ -120,7 +126,7 @@ impl PendingConstraintChecks {
     }
 
     pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
-        self.added.entry(constraint).or_default().push(values);
+        self.added.entry(constraint).or_default().unchecked.push(values);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -134,9 +140,11 @@ impl PendingConstraintChecks {
         context: &StatementContext,
     ) -> Result<Vec<ParentCheck>, Error> {
         let mut checks = Vec::new();
-        for (constraint, values) in self.added.iter().filter(|_| !is_replica(context)) {
+        for (constraint, AddedValues { unchecked: values, unresolved }) in
+            self.added.iter().filter(|_| !is_replica(context))
+        {
             let is_immediate = |key: &ForeignKey| key.id == *constraint && key.timing == Timing::NotDeferrable;
-            if !table.foreign_keys.iter().any(is_immediate) {
+            if !table.foreign_keys.iter().any(is_immediate) || unresolved.as_parents().len() > 0 {
                 break;
             }
             let link = context.catalog.link(table.id, *constraint)?;
@@ -155,32 +163,40 @@ impl PendingConstraintChecks {
     }
 
     pub(super) fn needs_pruning(&self) -> bool {
-        self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
+        self.added.values().map(|added| added.unchecked.len()).sum::<usize>() >= 4 * KEYS_AT_ONCE
     }
 
-    /// Drops the values that already pass their check, so that a bulk load of any size takes little memory.
+    /// Drops the values that pass their check and spills the others, so that a load of any size takes little memory.
     pub(super) async fn prune(
         &mut self,
         table: u32,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.unresolved = 0;
         self.skip_on_replica(table, context);
-        for mut constraint_check in self.take_checks(table) {
+        for (&constraint, AddedValues { unchecked, unresolved }) in &mut self.added {
+            let values = std::mem::take(unchecked);
+            let mut constraint_check = ConstraintCheck { table, constraint, values, is_from_parent: false };
             constraint_check.narrow(context, transaction).await?;
-            self.unresolved += constraint_check.values.len();
-            self.added.insert(constraint_check.constraint, constraint_check.values);
+            unresolved.rows.append(&mut constraint_check.values);
+            unresolved.spill_if_large(context)?;
         }
-        check_pending_limit(self.unresolved)
+        Ok(())
     }
 
-    fn take_checks(&mut self, table: u32) -> Vec<ConstraintCheck> {
-        let added = std::mem::take(&mut self.added);
-        added
-            .into_iter()
-            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, is_from_parent: false })
-            .collect()
+    fn take_checks(&mut self, table: u32) -> impl Iterator<Item = DueCheck> + use<> {
+        std::mem::take(&mut self.added).into_iter().map(move |(constraint, added)| {
+            let AddedValues { unchecked, unresolved: mut all } = added;
+            let check = |values| ConstraintCheck { table, constraint, values, is_from_parent: false };
+            if all.as_parents().len() == 0 {
+                return DueCheck::InMemory(check(unchecked));
+            }
+            all.rows.extend(unchecked);
+            match all.as_parents().in_memory() {
+                Some(_) => DueCheck::InMemory(check(all.rows)),
+                None => DueCheck::Spilled(check(Vec::new()), all),
+            }
+        })
     }
 
     /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
@@ -214,7 +230,7 @@ impl PendingConstraintChecks {
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
             for (table, mut pending_checks) in std::mem::take(&mut changed) {
                 pending_checks.skip_on_replica(table, context);
-                constraint_checks.extend(pending_checks.take_checks(table).into_iter().map(DueCheck::InMemory));
+                constraint_checks.extend(pending_checks.take_checks(table));
                 for ((constraint, child), removed) in pending_checks.removed {
                     let link = context.catalog.link(child, constraint)?;
                     cycles.refuse_cycle(link, removed.updated.as_parents())?;
@@ -255,12 +271,13 @@ impl PendingConstraintChecks {
             let mut constraint_check = match due {
                 DueCheck::InMemory(constraint_check) => constraint_check,
                 DueCheck::Spilled(check, keys) => {
-                    Box::pin(check.run_for_spilled(keys.as_parents(), context, transaction)).await?;
+                    let has_rows = !may_have_changed && !check.is_from_parent;
+                    Box::pin(check.run_for_spilled(keys.as_parents(), has_rows, context, transaction)).await?;
                     continue;
                 }
             };
             if constraint_check.can_defer_unchecked(context) {
-                context.deferred().queue_check(constraint_check)?;
+                context.deferred().queue_check(constraint_check, context)?;
                 continue;
             }
             constraint_check.narrow(context, transaction).await?;
@@ -268,11 +285,11 @@ impl PendingConstraintChecks {
                 continue;
             }
             if context.deferred().defers(&constraint_check, &context.catalog) {
-                context.deferred().queue_check(constraint_check)?;
+                context.deferred().queue_check(constraint_check, context)?;
             } else {
-                constraint_check
-                    .report_violation(!may_have_changed && !constraint_check.is_from_parent, context, transaction)
-                    .await?;
+                let has_rows = !may_have_changed && !constraint_check.is_from_parent;
+                let values = Parents::of(&constraint_check.values);
+                constraint_check.report_violation(values, has_rows, context, transaction).await?;
             }
         }
         Ok(())
@@ -283,43 +300,6 @@ impl ConstraintCheck {
     fn with_removed_keys(&self, parents: &[Row], link: Link<'_>) -> ConstraintCheck {
         let values = parents.iter().map(|parent| parent[..link.key.columns.len()].to_vec()).collect();
         ConstraintCheck { values, ..*self }
-    }
-
-    /// Runs this check of a foreign key for the keys that parents have lost. A deferred check is queued only if it does
-    /// not pass yet, because the queue is in memory.
-    async fn run_for_spilled(
-        &self,
-        parents: Parents<'_>,
-        context: &StatementContext,
-        transaction: &mut dyn Transaction,
-    ) -> Result<(), Error> {
-        let link = context.catalog.link(self.table, self.constraint)?;
-        let (mut missing, mut position) = (ParentKeys::default(), 0);
-        while let Some(batch) = parents.next_batch(&mut position)? {
-            let mut check = self.with_removed_keys(&batch, link);
-            check.narrow(context, transaction).await?;
-            missing.rows.append(&mut check.values);
-            missing.spill_if_large(context)?;
-        }
-        let missing = missing.as_parents();
-        if missing.len() == 0 {
-            return Ok(());
-        }
-        match ensure_no_children(link, missing, true, context, transaction).await {
-            Err(error)
-                if error.code == SqlState::FOREIGN_KEY_VIOLATION
-                    && context.deferred().defers(self, &context.catalog) =>
-            {
-                position = 0;
-                let mut values = Vec::new();
-                while let Some(batch) = missing.next_batch(&mut position)? {
-                    values.extend(batch.into_owned());
-                    check_pending_limit(values.len())?;
-                }
-                context.deferred().queue_check(ConstraintCheck { values, ..*self })
-            }
-            checked => checked,
-        }
     }
 
     /// Whether this is a deferred check of child rows or unique values that can be queued without being run first. As
@@ -365,30 +345,33 @@ impl ConstraintCheck {
         Ok(())
     }
 
-    /// Fails if the values left by [`ConstraintCheck::narrow`] violate the constraint. Set `has_rows` if rows with
+    /// Fails if the `values` left by [`ConstraintCheck::narrow`] violate the constraint. Set `has_rows` if rows with
     /// these values certainly exist, which saves the search for them.
     pub(super) async fn report_violation(
         &self,
+        values: Parents<'_>,
         has_rows: bool,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let Some(first) = self.values.first() else { return Ok(()) };
+        let Some(first) = values.next_batch(&mut 0)?.map(|batch| batch[0].clone()) else { return Ok(()) };
         if let Some((table, Constraint::Key(index))) = self.constraint(&context.catalog) {
             if index.role != Role::Exclusion {
-                return Err(table.duplicate_key(&index.prefix(first)?));
+                return Err(table.duplicate_key(&index.prefix(&first)?));
             }
-            let exclusion = Exclusion::new(table, &index, context)?;
-            for values in &self.values {
-                Box::pin(exclusion.refuse(values, transaction)).await?;
+            let (exclusion, mut position) = (Exclusion::new(table, &index, context)?, 0);
+            while let Some(batch) = values.next_batch(&mut position)? {
+                for values in batch.iter() {
+                    Box::pin(exclusion.refuse(values, transaction)).await?;
+                }
             }
             return Ok(());
         }
         let link = context.catalog.link(self.table, self.constraint)?;
         if has_rows {
-            return Err(missing_parent_error(link, first));
+            return Err(missing_parent_error(link, &first));
         }
-        ensure_no_children(link, Parents::of(&self.values), self.is_from_parent, context, transaction).await
+        ensure_no_children(link, values, self.is_from_parent, context, transaction).await
     }
 }
 

@@ -42,7 +42,7 @@ pub async fn merge(
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
-    let (mut spool, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
+    let (mut spool, mut seen) = (InputSpool::default(), TargetKeys::new(is_row_by_row));
     let mut stream = SelectStream::new(&plan.rows, run)?;
     while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
         for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {

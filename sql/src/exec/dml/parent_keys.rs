@@ -23,19 +23,16 @@ pub(super) const FEW_PARENTS_MAX: usize = 20_000;
 /// The size of the filter that keeps most children of other parents out of a sort.
 const FILTER_BITS_PER_PARENT: usize = 16;
 
-pub(super) fn work_memory(context: &StatementContext) -> usize {
-    context.settings.work_memory().unwrap_or(usize::MAX).min(context.session_state.work_memory)
-}
-
 /// The memory and temporary space for referential actions.
 pub(super) fn spill_space(context: &StatementContext) -> StatementSpace {
-    StatementSpace::new(context.session_state.scratch.clone(), work_memory(context))
+    StatementSpace::new(context.session_state.scratch.clone(), context.spill_threshold())
 }
 
 /// Receives the key of a child row, and its parent.
 pub(super) type ChildVisitor<'v> = &'v mut (dyn FnMut(&[u8], &[Value]) -> Result<(), Error> + Send);
 
-/// The parents of one foreign key, which were either all deleted or all updated.
+/// The parents of one foreign key, which were either all deleted or all updated. Also holds the values that a
+/// constraint check has not passed.
 #[derive(Default)]
 pub(super) struct ParentKeys {
     spilled: Option<Box<Spool>>,
@@ -56,7 +53,9 @@ impl ParentKeys {
         self.bytes += self.rows[self.measured.min(count)..].iter().map(|row| row_memory(row)).sum::<usize>();
         self.measured = count;
         // A hash table of the keys takes about as much again.
-        if self.spilled.is_none() && 2 * self.bytes <= work_memory(context) && quorate_budget::admit(self.bytes).is_ok()
+        if self.spilled.is_none()
+            && 2 * self.bytes <= context.spill_threshold()
+            && quorate_budget::admit(self.bytes).is_ok()
         {
             return Ok(());
         }
@@ -140,7 +139,7 @@ impl<'a> ParentJoin<'a> {
             let by_key = rows.iter().map(|parent| Ok((encode_key(0, &parent[..width])?, parent)));
             return by_key.collect::<Result<_, Error>>().map(ParentJoin::Hash);
         }
-        let words = (parents.len() * FILTER_BITS_PER_PARENT / 64).min(work_memory(context) / size_of::<u64>());
+        let words = (parents.len() * FILTER_BITS_PER_PARENT / 64).min(context.spill_threshold() / size_of::<u64>());
         let (sorter, filter) = (Sorter::new(vec![SortKey::ascending(0)]), vec![0; words.max(1)]);
         let (mut join, mut position) = (Box::new(SortJoin { sorter, space: spill_space(context), filter }), 0);
         while let Some(batch) = parents.next_batch(&mut position)? {

@@ -166,14 +166,14 @@ impl PartitionWriter {
         // Unlike in PostgreSQL, a child table can have row triggers with transition tables. Those tables hold only the
         // child's rows.
         if triggers.has_row_transitions() && self.leaf().target.table.id != self.target.table.id {
-            triggers.capture(&mut self.queue, rows)?;
+            triggers.capture(&mut self.queue, rows, run)?;
         }
         triggers.queue_row_triggers(&mut self.queue, rows, run, transaction).await
     }
 
     /// Adds the old and the new row, in the column order of the named table, to its transition tables.
-    pub(super) fn capture(&mut self, rows: [Option<&[Value]>; 2]) -> Result<(), Error> {
-        self.statement_triggers.as_ref().map_or(Ok(()), |triggers| triggers.capture(&mut self.queue, rows))
+    pub(super) fn capture(&mut self, rows: [Option<&[Value]>; 2], run: &Run) -> Result<(), Error> {
+        self.statement_triggers.as_ref().map_or(Ok(()), |triggers| triggers.capture(&mut self.queue, rows, run))
     }
 
     /// Inserts a row of COPY. Returns `false` if a trigger skips it.
@@ -197,7 +197,7 @@ impl PartitionWriter {
         }
         self.after_row([None, Some(&row)], run, transaction).await?;
         if self.statement_triggers.is_some() {
-            self.capture([None, Some(&self.leaf().to_ancestor(&row))])?;
+            self.capture([None, Some(&self.leaf().to_ancestor(&row))], run)?;
         }
         Ok(true)
     }

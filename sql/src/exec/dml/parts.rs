@@ -9,13 +9,16 @@
 //! none of the transaction's later writes. A locking read skips rows that another part has changed, so no row changes
 //! twice.
 
+use std::sync::Arc;
+
 use super::merge::merge;
+use super::returned_rows::ReturnedRows;
 use super::statement_end::StatementEnd;
 use super::write::{Written, change, insert};
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::exec::query::{Run, SelectStream};
-use crate::logical::expression::ExecParam;
+use crate::logical::expression::{ExecParam, RelationRows as _};
 use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::storage::{Database, Transaction, WriteMark};
 
@@ -74,11 +77,11 @@ pub async fn run_parts(
         }
         let slot = match init_plan {
             PlannedInitPlan::Part(part) if part.is_read => {
-                ExecParam::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.into_rows()?.into())
+                ExecParam::Rows(Arc::new(run_body(&part.body, run, marked.transaction, &mut end).await?.rows))
             }
             PlannedInitPlan::Part(part) => {
                 unread.push(&part.body);
-                ExecParam::Rows(Default::default())
+                ExecParam::Rows(Arc::new(ReturnedRows::default()))
             }
             other => run.init_plan_result(other, database, marked.transaction).await?,
         };
@@ -107,13 +110,13 @@ async fn run_body(
         Body::Change(plan) => Box::pin(change(plan, run, transaction, Some(end))).await,
         Body::Merge(plan) => Box::pin(merge(plan, run, transaction, Some(end))).await,
         Body::Select(plan) => {
-            let (mut stream, mut rows) = (SelectStream::new(plan, run)?, Vec::new());
+            let (mut stream, mut rows) = (SelectStream::new(plan, run)?, ReturnedRows::default());
             while let Some(batch) = stream.next(plan, run, transaction).await? {
-                rows.extend(batch);
+                batch.into_iter().try_for_each(|row| rows.push(row, run))?;
                 quorate_budget::check()?;
                 yield_now().await;
             }
-            Ok(Written { count: rows.len() as u64, rows, spilled: None })
+            Ok(Written { count: rows.count() as u64, rows })
         }
         Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => Ok(Written::default()),
     }

@@ -26,7 +26,6 @@ use crate::cast::{Cast, CastContext, resolve_cast};
 use crate::catalog::{Catalog, Link, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
-use crate::exec::context::deferred::check_pending_limit;
 use crate::exec::query::Run;
 use crate::exec::query::evaluate::StoredEvaluator;
 use crate::exec::query::reader::KEYS_AT_ONCE;
@@ -42,6 +41,8 @@ use crate::value::{Row, Value};
 
 /// Shorter cascades are not checked for cycles, because the check takes memory for every key.
 const ROUNDS_BEFORE_CYCLE_CHECK: u32 = 64;
+/// The most keys that the check remembers. Each takes about 100 bytes.
+const CYCLE_CHECK_KEYS_MAX: usize = 5_000_000;
 
 /// The statement whose referential actions fire triggers, and its trigger queue.
 pub(crate) type TriggerContext<'a> = (&'a Run, &'a mut TriggerQueue);
@@ -70,7 +71,11 @@ impl CycleDetector {
                 return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                     .with_hint("Update the keys to unused temporary values first, and then to their final values."));
             }
-            check_pending_limit(self.seen.len())?;
+            if self.seen.len() > CYCLE_CHECK_KEYS_MAX {
+                let message = format!("a deep cascade has changed more than {CYCLE_CHECK_KEYS_MAX} keys");
+                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+                    .with_hint("Change the rows in several statements."));
+            }
         }
         Ok(())
     }

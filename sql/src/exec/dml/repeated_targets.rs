@@ -5,29 +5,20 @@
 //! externally, and their repetitions are known only when the join has ended. Those then take one bit per row. A
 //! statement that changes each row as it finds it cannot wait for that, and looks up every key on disk instead.
 
-use std::collections::HashSet;
-use std::sync::Arc;
-
 use bytes::Bytes;
-use quorate_spill::{SpillMap, SpillSpace};
 
+use super::key_set::KeySet;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::query::{Frame, Run};
 use crate::exec::spill::Sorter;
 use crate::logical::query::SortKey;
-use crate::scratch::spill_map_error;
 use crate::value::Value;
 
-/// The memory of a key in the set, besides its bytes.
-const KEY_OVERHEAD: usize = 80;
-
 pub(super) struct TargetKeys {
-    first: HashSet<Bytes>,
-    /// The bytes that `first` may still take.
-    bytes_left: usize,
-    /// The keys that have left `first`. Only for a statement that works row by row, which never uses `later`.
-    spilled: Option<SpillMap>,
+    /// The first keys, or all keys of a statement that works row by row.
+    first: KeySet,
+    is_row_by_row: bool,
     /// Each later key with its row's position among the accepted rows.
     later: Option<Box<Sorter>>,
     accepted: usize,
@@ -38,27 +29,17 @@ pub(super) struct TargetKeys {
 pub(super) struct LateRepetitions(Vec<u64>);
 
 impl TargetKeys {
-    pub(super) fn new(run: &Run, is_row_by_row: bool) -> TargetKeys {
-        let (bytes_left, spilled) = (run.spill_threshold(), is_row_by_row.then(SpillMap::default));
-        TargetKeys { first: HashSet::new(), bytes_left, spilled, later: None, accepted: 0 }
+    pub(super) fn new(is_row_by_row: bool) -> TargetKeys {
+        TargetKeys { first: KeySet::default(), is_row_by_row, later: None, accepted: 0 }
     }
 
     /// Accepts the next row, unless its key is already known to be a repetition.
     pub(super) fn accept(&mut self, key: &Bytes, run: &Run) -> Result<bool, Error> {
-        if self.first.contains(key) {
+        if self.first.contains(key)? {
             return Ok(false);
         }
-        if let Some(spilled) = &mut self.spilled {
-            if spilled.get(key).map_err(spill_map_error)?.is_some() {
-                return Ok(false);
-            }
-            if self.bytes_left == 0 {
-                self.bytes_left = spill(&mut self.first, spilled, run)?;
-            }
-        }
-        if self.bytes_left > 0 {
-            self.bytes_left = self.bytes_left.saturating_sub(key.len() + KEY_OVERHEAD);
-            self.first.insert(key.clone());
+        if self.is_row_by_row || !self.first.is_full(run) {
+            self.first.insert(key, run)?;
         } else {
             let by_key = || Box::new(Sorter::new(vec![SortKey { ordinal: 0, descending: false, nulls_first: false }]));
             let row = vec![Value::Bytes(key[..].into()), Value::Int64(self.accepted as i64)];
@@ -85,21 +66,6 @@ impl TargetKeys {
         }
         Ok(repetitions)
     }
-}
-
-/// Moves keys to disk if there is one, and returns the bytes that the next keys may take in memory.
-fn spill(keys: &mut HashSet<Bytes>, spilled: &mut SpillMap, run: &Run) -> Result<usize, Error> {
-    let scratch = &run.context.session_state.scratch;
-    if !scratch.has_disk() {
-        return Ok(usize::MAX);
-    }
-    let space: Arc<dyn SpillSpace> = scratch.clone();
-    quorate_budget::run_blocking(|| {
-        let mut entries = Vec::from_iter(keys.drain().map(|key| (key, b"")));
-        entries.sort_unstable();
-        spilled.extend(&space, &entries).map_err(spill_map_error)
-    })?;
-    Ok(run.spill_threshold().max(1))
 }
 
 impl LateRepetitions {

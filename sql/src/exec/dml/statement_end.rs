@@ -1,8 +1,7 @@
 //! The end of a statement that changes rows: referential actions, constraint checks, and then AFTER triggers.
 
-use std::collections::HashSet;
-
 use super::integrity::PendingConstraintChecks;
+use super::key_set::KeySet;
 use super::triggers::{TriggerQueue, Triggers};
 use crate::error::Error;
 use crate::exec::query::Run;
@@ -14,8 +13,8 @@ pub struct StatementEnd {
     /// The pending checks, each with the id of its table.
     checks: Vec<(u32, PendingConstraintChecks)>,
     pub(crate) queue: TriggerQueue,
-    /// Hashes of the keys that the statement's parts have updated or deleted in tables with triggers.
-    pub(super) changed_keys: HashSet<u128>,
+    /// The keys that the statement's parts have updated or deleted, if it has several parts that write.
+    pub(super) changed_keys: KeySet,
 }
 
 impl StatementEnd {

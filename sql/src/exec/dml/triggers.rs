@@ -234,7 +234,7 @@ impl Triggers {
     ) -> Result<(), Error> {
         let event = event_of(old.is_some(), new.is_some());
         let fired = self.after(event, [old, new], run, transaction).await?;
-        self.queue.capture(&self.target.table, event, [old, new])?;
+        self.queue.capture(&self.target.table, event, [old, new], run)?;
         self.queue.push_row(&self.target.table, event, [old, new], &fired, run)
     }
 

@@ -12,17 +12,17 @@ mod partitions;
 mod row_checks;
 mod scan;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_128;
 
 pub use self::change::change;
 use self::partitions::Upserters;
 use super::input_spool::InputSpool;
 use super::integrity::PendingConstraintChecks;
+use super::key_set::KeySet;
 use super::partition_writer::PartitionWriter;
+use super::returned_rows::ReturnedRows;
 use super::row_writer::{KeyCheck, RowWriter, complete};
 use super::statement_end::StatementEnd;
 use super::triggers::{Triggers, already_modified};
@@ -33,7 +33,6 @@ use crate::exec::query::reader::is_self_modified;
 use crate::exec::query::source::FoundRow;
 use crate::exec::query::{Frame, Reader, Run, SelectStream};
 use crate::exec::rows::BATCH_ROWS;
-use crate::exec::spill::Spool;
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Calls;
 use crate::logical::statement::CheckStage;
@@ -42,30 +41,14 @@ use crate::parse::ddl::TriggerEvent;
 use crate::physical::select::{SelectPlan, Source};
 use crate::physical::statement::{ChangePlan, InsertPlan, InsertSource, ReturningPlan};
 use crate::storage::Transaction;
-use crate::value::{Row, Value, row_memory};
+use crate::value::{Row, Value};
 
 /// The result of an INSERT, UPDATE, DELETE or MERGE.
 #[derive(Default)]
 pub struct Written {
     /// Rows inserted, updated or deleted.
     pub count: u64,
-    /// RETURNING's first rows.
-    pub rows: Vec<Row>,
-    /// Its further rows, if there are more than fit into `work_memory`.
-    pub(crate) spilled: Option<Box<Spool>>,
-}
-
-impl Written {
-    /// All rows of RETURNING. They count against the session's memory (53200).
-    pub(crate) fn into_rows(mut self) -> Result<Vec<Row>, Error> {
-        let Some(spilled) = self.spilled else { return Ok(self.rows) };
-        let mut reader = spilled.into_reader();
-        while let Some(rows) = reader.next_batch()? {
-            self.rows.extend(rows);
-            quorate_budget::check()?;
-        }
-        Ok(self.rows)
-    }
+    pub(crate) rows: ReturnedRows,
 }
 
 /// The changes of one statement, and its result so far.
@@ -75,16 +58,14 @@ pub(crate) struct Changes<'a> {
     pub(crate) checks: &'a [crate::physical::statement::RowCheck],
     pub(crate) run: &'a Run,
     written: Written,
-    returning_bytes: usize,
     has_calls: bool,
     /// Whether the statement may run a VOLATILE routine or a trigger between two rows.
     has_effects: bool,
     /// Whether a routine or a trigger may change a row before the statement does.
     may_be_self_modified: bool,
     triggers: Option<Box<Triggers>>,
-    /// Taken from [`StatementEnd::changed_keys`] if the table has triggers and the statement has several parts that
-    /// write, such as data-modifying CTEs.
-    changed_keys: Option<HashSet<u128>>,
+    /// Taken from [`StatementEnd::changed_keys`] if the statement has several parts that write.
+    changed_keys: Option<Box<KeySet>>,
     /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
     /// The old row, while an update inserts it into another partition.
@@ -101,7 +82,6 @@ impl<'a> Changes<'a> {
             checks: &[],
             run,
             written: Written::default(),
-            returning_bytes: 0,
             has_calls: false,
             has_effects: false,
             may_be_self_modified: false,
@@ -133,7 +113,8 @@ impl<'a> Changes<'a> {
         self.partitions = PartitionWriter::of(target, &events, check, self.run)?;
         self.triggers = Triggers::of(target, &events, &self.run.context).filter(|_| self.partitions.is_none());
         if let Some(end) = end {
-            self.changed_keys = (self.run.plan.effects.writers > 1).then(|| std::mem::take(&mut end.changed_keys));
+            self.changed_keys =
+                (self.run.plan.effects.writers > 1).then(|| Box::new(std::mem::take(&mut end.changed_keys)));
             if let Some(triggers) = &mut self.triggers {
                 triggers.queue = std::mem::take(&mut end.queue);
             } else if let Some(partitions) = &mut self.partitions {
@@ -219,14 +200,14 @@ impl<'a> Changes<'a> {
     fn was_modified_by_routine(&self, key: &Bytes, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         Ok(self.may_be_self_modified
             && is_self_modified(transaction, key)?
-            && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
+            && !self.changed_keys.as_ref().map_or(Ok(false), |keys| keys.contains(key))?)
     }
 
     /// Records that the statement changes a stored row. Errors as [`Changes::refuse_modified`].
     fn note_change(&mut self, key: &Bytes, is_update: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.refuse_modified(key, is_update, transaction)?;
         if let Some(keys) = &mut self.changed_keys {
-            keys.insert(xxh3_128(key));
+            keys.insert(key, self.run)?;
         }
         Ok(())
     }
@@ -323,22 +304,8 @@ impl<'a> Changes<'a> {
                 let (frame, storage) = (&Frame::new(run), &mut Reader::Direct(transaction));
                 Box::pin(evaluate_for_row(&returning.computed, &row, frame, storage)).await?
             };
-            self.push_returned(output)?;
+            self.written.rows.push(output, run)?;
         }
-        Ok(())
-    }
-
-    fn push_returned(&mut self, row: Row) -> Result<(), Error> {
-        // A statement whose parts share tables gives its rows to another part, which reads them from memory.
-        if self.run.plan.shared_storage.is_none() && self.returning_bytes > self.run.work_memory() {
-            return self
-                .written
-                .spilled
-                .get_or_insert_with(|| Box::new(Spool::on_disk(self.run.spool_space())))
-                .push(row);
-        }
-        self.returning_bytes += row_memory(&row);
-        self.written.rows.push(row);
         Ok(())
     }
 
@@ -387,7 +354,6 @@ impl<'a> Changes<'a> {
         {
             Box::pin(self.finish_part(changed, transaction, end)).await?;
         }
-        self.written.spilled = self.written.spilled.take().map(|spool| spool.seal().map(Box::new)).transpose()?;
         Ok(std::mem::take(&mut self.written))
     }
 
@@ -400,7 +366,7 @@ impl<'a> Changes<'a> {
         let mut own = None;
         let end = end.unwrap_or_else(|| own.insert(StatementEnd::default()));
         if let Some(keys) = self.changed_keys.take() {
-            end.changed_keys = keys;
+            end.changed_keys = *keys;
         }
         match self.partitions.take() {
             Some(partitions) => Box::pin(partitions.finish(end, self.run, transaction)).await?,

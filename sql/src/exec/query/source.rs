@@ -21,7 +21,7 @@ use crate::exec::stack::{poll_with_stack, with_stack};
 use crate::functions::row_address;
 use crate::key;
 use crate::logical::conditions::KeyValues;
-use crate::logical::expression::Expr;
+use crate::logical::expression::{Expr, RelationRows};
 use crate::logical::series::Series;
 use crate::physical::access::{Access, Path, RangePath};
 use crate::physical::select::{SelectPlan, Source};
@@ -105,7 +105,7 @@ pub(crate) enum SourceState {
     /// A system table whose rows have not been computed yet.
     Virtual(Option<Box<Selection>>),
     /// Materialized rows, and the number returned so far.
-    Materialized(Arc<Vec<Row>>, usize),
+    Materialized(Arc<dyn RelationRows>, usize),
     Cte(CteReader),
     Table(TableReader),
     Subquery(Box<SelectStream>),
@@ -178,7 +178,7 @@ impl SourceState {
             SourceState::Cte(reader) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
-            SourceState::Materialized(rows, returned) => rows.len() == *returned,
+            SourceState::Materialized(rows, returned) => rows.count() == *returned,
             SourceState::JoinAtReplicas(scan) => scan.is_done(),
             SourceState::Values(_)
             | SourceState::Virtual(_)
@@ -245,9 +245,11 @@ impl SourceState {
                 Ok((!batch.is_empty()).then_some(batch))
             }
             (SourceState::Materialized(rows, returned), _) => {
-                let end = (*returned + BATCH_ROWS).min(rows.len());
-                let batch = rows[*returned..end].to_vec();
-                *returned = end;
+                let batch = rows.batch(*returned)?;
+                if (*returned + batch.len()) / BATCH_ROWS > *returned / BATCH_ROWS {
+                    crate::cancel::yield_now().await;
+                }
+                *returned += batch.len();
                 Ok((!batch.is_empty()).then_some(batch))
             }
             (SourceState::Cte(reader), Source::Cte(scan)) => {

@@ -92,6 +92,17 @@ pub(super) enum FetchMode {
     Nothing,
 }
 
+impl FetchMode {
+    /// The most rows that are kept of a statement that has run to its end.
+    fn rows_kept(self) -> usize {
+        match self {
+            FetchMode::First(limit) => limit,
+            FetchMode::Count => 0,
+            FetchMode::All | FetchMode::Prefetch | FetchMode::Nothing => usize::MAX,
+        }
+    }
+}
+
 impl NestedStatement {
     pub(crate) fn new(parsed: Parsed) -> NestedStatement {
         NestedStatement { parsed, plan: Mutex::new(None), is_of_cursor: AtomicBool::new(false), is_dynamic: false }
@@ -423,24 +434,17 @@ impl Invocation<'_> {
         has_own_view: bool,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
         let plan = run.plan.clone();
-        let outcome = match self.start(&mut run, wanted).await? {
-            Outcome::Spilled(written, tag) => Outcome::Written(written.into_rows()?, tag),
-            outcome => outcome,
-        };
-        let (rows, tag, stream) = match outcome {
+        let (rows, tag, stream) = match self.start(&mut run, wanted).await? {
             Outcome::Rows(_, Some(mut stream)) => {
                 let (rows, count, is_done) = self.collect(&run, &mut stream, wanted).await?;
                 (rows, CommandTag::counted("SELECT", count), (!is_done).then_some(stream))
             }
             Outcome::Written(mut rows, tag) => {
                 let count = tag.rows.unwrap_or(rows.len() as u64);
-                match wanted {
-                    FetchMode::First(limit) => rows.truncate(limit),
-                    FetchMode::Count => rows.clear(),
-                    FetchMode::All | FetchMode::Prefetch | FetchMode::Nothing => {}
-                }
+                rows.truncate(wanted.rows_kept());
                 (rows, CommandTag::counted(tag.command, count), None)
             }
+            Outcome::Spilled(rows, tag) => (rows.into_first(wanted.rows_kept())?, tag, None),
             Outcome::Done(tag) => (Vec::new(), tag, None),
             _ => return Err(Error::internal("a statement inside a routine was left incomplete")),
         };

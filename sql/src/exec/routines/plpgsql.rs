@@ -180,9 +180,9 @@ fn trigger_state(call: &TriggerCall<'_>, compiled: &Compiled) -> Result<State, E
         state.set_argument(compiled, *slot, value, row_type);
     }
     for (name, rows) in [(&trigger.old_table, &call.old_table), (&trigger.new_table, &call.new_table)] {
-        if let Some(name) = name {
+        if let (Some(name), Some(rows)) = (name, rows) {
             let columns = table.columns.iter().map(|column| Column::plain(&column.name, column.ty.clone())).collect();
-            state.relations.push((name.clone(), NamedRelation { columns, rows: rows.clone().unwrap_or_default() }));
+            state.relations.push((name.clone(), NamedRelation { columns, rows: rows.clone() }));
         }
     }
     Ok(state)

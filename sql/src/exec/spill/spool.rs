@@ -18,6 +18,7 @@ use super::codec::RowCodec;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::rows::BATCH_ROWS;
+use crate::logical::expression::RelationRows;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
 use crate::value::{Row, row_memory};
 
@@ -137,7 +138,7 @@ impl Spool {
         self.len() == 0
     }
 
-    /// The memory that all rows would take if none were on disk.
+    /// The memory that all rows ever added would take if none were on disk.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -164,6 +165,29 @@ impl Spool {
         let bytes = row_memory(&row);
         (self.tail_bytes, self.bytes) = (self.tail_bytes + bytes, self.bytes + bytes);
         self.tail.push(row);
+    }
+
+    /// Removes the rows from position `len` on. Their disk space is freed only with the spool.
+    pub(crate) fn truncate(&mut self, len: usize) {
+        let removed: usize = self
+            .tail
+            .drain(len.saturating_sub(self.tail_start()).min(self.tail.len())..)
+            .map(|row| row_memory(&row))
+            .sum();
+        self.tail_bytes -= removed;
+        self.blocks.truncate(if len > self.head.len() {
+            1 + self.blocks.partition_point(|it| it.end < len)
+        } else {
+            0
+        });
+        if let Some(last) = self.blocks.last_mut() {
+            last.end = last.end.min(len);
+        }
+        // Without a disk, the head also has rows for which no memory was taken.
+        let freed =
+            self.head.drain(len.min(self.head.len())..).map(|row| row_memory(&row)).sum::<usize>().min(self.head_bytes);
+        self.head_bytes -= freed;
+        self.space.free_memory.fetch_add(freed, Relaxed);
     }
 
     /// Called after the last row. If the spool has overflowed to disk, writes its tail there too, to free memory.
@@ -249,6 +273,16 @@ impl Spool {
 
     pub(crate) fn into_reader(self) -> SpoolReader {
         SpoolReader { spool: self, position: 0 }
+    }
+}
+
+impl RelationRows for Spool {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn batch(&self, position: usize) -> Result<Vec<Row>, Error> {
+        self.read(position).map(Cow::into_owned)
     }
 }
 

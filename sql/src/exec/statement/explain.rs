@@ -8,6 +8,7 @@ use crate::exec::dml::parts::run_parts;
 use crate::exec::dml::write::{change, insert};
 use crate::exec::profile::Profile;
 use crate::exec::query::{Run, SelectStream};
+use crate::logical::expression::RelationRows as _;
 use crate::physical::statement::Body;
 use crate::plan::Explanation;
 use crate::storage::{Database, Transaction};
@@ -25,7 +26,7 @@ pub async fn explain_analyze(
     transaction.take_read_counters();
     let began = Instant::now();
     let rows = if run.has_parts() {
-        run_parts(run, database, transaction).await?.rows.len()
+        run_parts(run, database, transaction).await?.rows.count()
     } else {
         run.run_init_plans(database, transaction).await?;
         execute(run, transaction).await?
@@ -47,9 +48,9 @@ async fn execute(run: &Run, transaction: &mut dyn Transaction) -> Result<usize, 
             }
             Ok(rows)
         }
-        Body::Insert(plan) => Ok(insert(plan, run, transaction, None).await?.rows.len()),
-        Body::Change(plan) => Ok(change(plan, run, transaction, None).await?.rows.len()),
-        Body::Merge(plan) => Ok(merge(plan, run, transaction, None).await?.rows.len()),
+        Body::Insert(plan) => Ok(insert(plan, run, transaction, None).await?.rows.count()),
+        Body::Change(plan) => Ok(change(plan, run, transaction, None).await?.rows.count()),
+        Body::Merge(plan) => Ok(merge(plan, run, transaction, None).await?.rows.count()),
         Body::CopyIn(_) | Body::CopyOut(..) | Body::Explain(_) | Body::Utility(_) => {
             Err(Error::internal("a utility statement cannot be analyzed"))
         }

@@ -86,7 +86,7 @@ impl MovedRows {
                     triggers.queue_row_triggers(queue, [None, Some(&row)], run, transaction).await?;
                 }
                 if let Some((triggers, old)) = statement_triggers.as_ref().zip(old) {
-                    triggers.capture(queue, [Some(&old), Some(&leaf.to_ancestor(&row))])?;
+                    triggers.capture(queue, [Some(&old), Some(&leaf.to_ancestor(&row))], run)?;
                 }
             }
             pending_checks.push((leaf.target.table.id, writer.flush(transaction).await?));

@@ -114,7 +114,7 @@ impl<'a> ActionTriggers<'a> {
         let Some(statement) = self.statements.iter().find(|it| it.steps.contains(&step)) else { return Ok(()) };
         let reorder = |row: &[Value]| Vec::from_iter(statement.positions.iter().map(|position| row[*position].clone()));
         let [old, new] = rows.map(|row| row.map(reorder));
-        statement.triggers.capture(self.queue, [old.as_deref(), new.as_deref()])
+        statement.triggers.capture(self.queue, [old.as_deref(), new.as_deref()], self.run)
     }
 
     /// Queues the AFTER STATEMENT triggers.

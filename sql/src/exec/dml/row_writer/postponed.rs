@@ -8,7 +8,7 @@ use crate::cancel::yield_now;
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::exec::context::StatementContext;
-use crate::exec::dml::parent_keys::{spill_space, work_memory};
+use crate::exec::dml::parent_keys::spill_space;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::spill::{SpillContext as _, Spool};
 use crate::key;
@@ -37,7 +37,7 @@ impl PostponedWrites {
     }
 
     pub(super) fn spill_if_large(&mut self, context: &StatementContext) -> Result<(), Error> {
-        if self.records.is_empty() || self.bytes <= work_memory(context) {
+        if self.records.is_empty() || self.bytes <= context.spill_threshold() {
             return Ok(());
         }
         let spool = self.spilled.get_or_insert_with(|| Box::new(Spool::on_disk(spill_space(context).spool_space())));

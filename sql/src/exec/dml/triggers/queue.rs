@@ -1,6 +1,6 @@
 //! The AFTER triggers that wait for the end of a statement, and their transition tables.
 //!
-//! Row events are spooled. They and the transition tables count against the session's memory (53200).
+//! Row events and transition tables spill to disk.
 
 use std::sync::Arc;
 
@@ -8,10 +8,11 @@ use super::{call, firing};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::Table;
 use crate::error::Error;
-use crate::exec::context::deferred::DeferredEvent;
 use crate::exec::dml::input_spool::InputSpool;
 use crate::exec::query::Run;
 use crate::exec::rows::BATCH_ROWS;
+use crate::exec::spill::Spool;
+use crate::logical::expression::RelationRows;
 use crate::parse::ddl::TriggerEvent;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
@@ -23,8 +24,17 @@ struct ChangeSet {
     event: TriggerEvent,
     /// Whether its BEFORE STATEMENT triggers have fired. They never fire if the statement names only an ancestor.
     has_begun: bool,
-    /// The old and the new transition table; `None` if no trigger uses it.
-    transitions: [Option<Arc<Vec<Row>>>; 2],
+    /// Whether a trigger uses the old and the new transition table.
+    has_transitions: [bool; 2],
+    /// The transition tables that have rows.
+    transitions: [Option<Box<Spool>>; 2],
+}
+
+/// A change set that is complete.
+struct FiringSet {
+    table: Arc<Table>,
+    event: TriggerEvent,
+    transitions: [Option<Arc<dyn RelationRows>>; 2],
 }
 
 /// The AFTER STATEMENT triggers of one change set.
@@ -67,9 +77,10 @@ impl TriggerQueue {
             return set;
         }
         let triggers = || table.triggers.iter().filter(|trigger| trigger.events.contains(&event));
-        let wanted = [triggers().any(|it| it.old_table.is_some()), triggers().any(|it| it.new_table.is_some())];
-        let transitions = wanted.map(|it| it.then(Arc::default));
-        self.sets.push(ChangeSet { table: table.clone(), event, has_begun: false, transitions });
+        let has_transitions =
+            [triggers().any(|it| it.old_table.is_some()), triggers().any(|it| it.new_table.is_some())];
+        let transitions = [None, None];
+        self.sets.push(ChangeSet { table: table.clone(), event, has_begun: false, has_transitions, transitions });
         self.sets.len() - 1
     }
 
@@ -86,12 +97,13 @@ impl TriggerQueue {
         table: &Arc<Table>,
         event: TriggerEvent,
         rows: [Option<&[Value]>; 2],
+        run: &Run,
     ) -> Result<(), Error> {
         let set = self.change_set(table, event);
-        for (transition, row) in self.sets[set].transitions.iter_mut().zip(rows) {
-            if let (Some(transition), Some(row)) = (transition, row) {
-                Arc::make_mut(transition).push(row.to_vec());
-                quorate_budget::check()?;
+        let ChangeSet { has_transitions, transitions, .. } = &mut self.sets[set];
+        for ((transition, is_used), row) in transitions.iter_mut().zip(*has_transitions).zip(rows) {
+            if let Some(row) = row.filter(|_| is_used) {
+                transition.get_or_insert_with(|| Box::new(Spool::new(run.spool_space()))).push(row.to_vec())?;
             }
         }
         Ok(())
@@ -130,9 +142,10 @@ impl TriggerQueue {
     /// events that the immediate triggers cause.
     pub(crate) async fn fire(self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let TriggerQueue { sets, rows, statements, .. } = self;
+        let sets = Vec::from_iter(sets.into_iter().map(|set| FiringSet::new(set, run)));
         let is_deferred: Vec<Vec<bool>> = {
             let deferred = run.context.deferred();
-            let of_set = |set: &ChangeSet| set.table.triggers.iter().map(|it| deferred.defers_trigger(it)).collect();
+            let of_set = |set: &FiringSet| set.table.triggers.iter().map(|it| deferred.defers_trigger(it)).collect();
             sets.iter().map(of_set).collect()
         };
         let mut batches = rows.into_batches();
@@ -168,9 +181,9 @@ struct RowEvent<'r> {
 }
 
 impl<'r> RowEvent<'r> {
-    fn decode(row: &'r [Value], sets: &[ChangeSet]) -> Result<RowEvent<'r>, Error> {
+    fn decode(row: &'r [Value], sets: &[FiringSet]) -> Result<RowEvent<'r>, Error> {
         let set = index(row.last())?;
-        let (ChangeSet { table, event, .. }, mut rest) = (&sets[set], &row[..row.len() - 1]);
+        let (FiringSet { table, event, .. }, mut rest) = (&sets[set], &row[..row.len() - 1]);
         let rows = [TriggerEvent::Insert, TriggerEvent::Delete].map(|without| {
             let (taken, after) = rest.split_at(if *event == without { 0 } else { table.columns.len() });
             rest = after;
@@ -180,21 +193,29 @@ impl<'r> RowEvent<'r> {
     }
 }
 
-fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run) -> Result<(), Error> {
+fn defer(rows: &[Row], sets: &[FiringSet], is_deferred: &[Vec<bool>], run: &Run) -> Result<(), Error> {
     check_interrupt()?;
     for row in rows {
         let RowEvent { set, rows, triggers } = RowEvent::decode(row, sets)?;
-        let ChangeSet { table, event, .. } = &sets[set];
+        let FiringSet { table, event, .. } = &sets[set];
         for ordinal in triggers.into_iter().filter(|ordinal| is_deferred[set][*ordinal]) {
             run.context.refuse_if_restricted("fire deferred trigger")?;
-            run.context.deferred().queue_event(DeferredEvent::new(table, &table.triggers[ordinal], *event, rows))?;
+            run.context.deferred().queue_event((table, &table.triggers[ordinal]), *event, rows, &run.context)?;
         }
         quorate_budget::check()?;
     }
     Ok(())
 }
 
-impl ChangeSet {
+impl FiringSet {
+    fn new(ChangeSet { table, event, has_transitions, mut transitions, .. }: ChangeSet, run: &Run) -> FiringSet {
+        let transitions = [0, 1].map(|side| {
+            let rows = || transitions[side].take().map_or_else(|| Spool::new(run.spool_space()), |spool| *spool);
+            has_transitions[side].then(rows).map(|rows| Arc::new(rows) as Arc<dyn RelationRows>)
+        });
+        FiringSet { table, event, transitions }
+    }
+
     async fn fire(
         &self,
         triggers: &[usize],

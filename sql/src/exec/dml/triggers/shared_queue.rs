@@ -44,8 +44,13 @@ impl Triggers {
         queue.push_row(&self.target.table, event, rows, &fired, run)
     }
 
-    pub(crate) fn capture(&self, queue: &mut TriggerQueue, rows: [Option<&[Value]>; 2]) -> Result<(), Error> {
-        queue.capture(&self.target.table, event_of(rows[0].is_some(), rows[1].is_some()), rows)
+    pub(crate) fn capture(
+        &self,
+        queue: &mut TriggerQueue,
+        rows: [Option<&[Value]>; 2],
+        run: &Run,
+    ) -> Result<(), Error> {
+        queue.capture(&self.target.table, event_of(rows[0].is_some(), rows[1].is_some()), rows, run)
     }
 
     pub(crate) fn has_row_transitions(&self) -> bool {

@@ -254,7 +254,7 @@ async fn change_from_query(
     let (table, run) = (&plan.access.table, changes.run);
     let key_of = |row: &Row| storage_key_of(table, row, row.last());
     let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
-    let (mut found, mut seen) = (InputSpool::default(), TargetKeys::new(run, is_row_by_row));
+    let (mut found, mut seen) = (InputSpool::default(), TargetKeys::new(is_row_by_row));
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
         for row in rows {

@@ -216,6 +216,6 @@ impl Changes<'_> {
         partitions.after_row(rows.each_ref().map(|row| row.as_deref().map(Vec::as_slice)), run, transaction).await?;
         rows.iter_mut().flatten().for_each(|row| **row = partitions.leaf().to_ancestor(row));
         let [old, new] = rows.each_ref().map(|row| row.as_deref().map(Vec::as_slice));
-        partitions.capture([old.or(moved.as_deref()), new])
+        partitions.capture([old.or(moved.as_deref()), new], run)
     }
 }
