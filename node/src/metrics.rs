@@ -85,6 +85,10 @@ metrics! {
         INGESTED: counter quorate_ingested_rows_total()
             "Rows and index entries that the leaders on this instance replicated as sorted files, which bypass the \
              stores' write buffers.";
+        PUSHDOWN_ROWS: counter quorate_pushdown_rows_total()
+            "Rows that the replicas on this instance read for pushed-down filters, aggregates and joins.";
+        PUSHDOWN_PARALLEL_ROWS: counter quorate_pushdown_parallel_rows_total()
+            "Rows of pushed-down scans that were read while another thread of this instance was reading such rows.";
         ERRORS: counter quorate_errors_total(sqlstate)
             "Failed statements, by SQLSTATE.";
         REFUSED_CONNECTIONS: counter quorate_refused_connections_total(sqlstate)

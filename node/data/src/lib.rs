@@ -36,6 +36,7 @@ pub use sql::builtin::{BuiltinDatabase, list as builtin_databases};
 pub use sql::database::Database;
 pub use store::disk::{Disk, SpaceLevel};
 pub use store::element::{Element, OpenError, TransactionSettings};
+pub use store::pushdown::totals as pushdown_totals;
 pub use tasks::backup::{BackupSource, RestoreDestination};
 pub use tasks::statistics::totals as sampling_totals;
 pub use tasks::table_restore::TableSelection;

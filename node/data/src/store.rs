@@ -9,6 +9,6 @@ pub(crate) mod disk;
 pub(crate) mod disk_quota;
 pub(crate) mod element;
 mod offload;
-mod pushdown;
+pub(crate) mod pushdown;
 pub(crate) mod retention;
 pub(crate) mod witness;

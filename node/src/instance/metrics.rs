@@ -190,6 +190,9 @@ impl Monitor {
         text.counter(metrics::BACKUP_UPLOADED, quorate_backup::uploaded_bytes());
         text.counter(metrics::INGESTED, quorate_txn::element::ingested_rows());
         text.counter(metrics::COMPARED_ROWS, quorate_txn::store::compared_rows());
+        let (pushdown_rows, parallel_rows) = quorate_data::pushdown_totals();
+        text.counter(metrics::PUSHDOWN_ROWS, pushdown_rows);
+        text.counter(metrics::PUSHDOWN_PARALLEL_ROWS, parallel_rows);
         let (samples, sampling_time) = quorate_data::sampling_totals();
         text.counter(metrics::TABLE_SAMPLES, samples);
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);

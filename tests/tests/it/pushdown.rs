@@ -3,8 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_tests::grid::Grid;
-use quorate_tests::wait::Stalls;
+use anyhow::ensure;
+use quorate_tests::grid::{Grid, Options, SETTLE};
+use quorate_tests::wait::{Stalls, eventually};
+
+use super::probes::{listen, metric};
 
 const ROWS: i64 = 30_000;
 
@@ -204,5 +207,47 @@ async fn read_ahead_changes_neither_the_order_of_rows_nor_a_cursor_nor_a_conflic
     session.batch("INSERT INTO other VALUES (1)").await.unwrap();
     other.batch(&format!("DELETE FROM t WHERE id = {last}")).await.unwrap();
     assert_eq!(session.batch("COMMIT").await.err().unwrap().code(), Some("40001"));
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs an idle machine"]
+async fn one_aggregate_over_one_replica_set_uses_several_cores() {
+    // A page ends after 10 ms, and the scan needs some dozens of them.
+    const LARGE: u64 = if cfg!(debug_assertions) { 100_000 } else { 1_500_000 };
+    // Only one of the two gateways has the rows.
+    let mut grid = Grid::start_with(Options { instances: 2, k: 1, replica_sets: 1, ..Options::slow_elections() }).await;
+    let addresses = listen(&mut grid).await;
+    let table = format!(
+        "CREATE TABLE t (id bigint PRIMARY KEY, n bigint); INSERT INTO t SELECT i, i FROM generate_series(1, {LARGE}) i"
+    );
+    grid.session(1).batch(&table).await.unwrap();
+    let total = async |name| anyhow::Ok(metric(&addresses, name).await?.iter().sum::<u64>());
+    let counts = async || {
+        anyhow::Ok([total("quorate_pushdown_rows_total").await?, total("quorate_pushdown_parallel_rows_total").await?])
+    };
+    let has_several_cores = std::thread::available_parallelism().unwrap().get() > 1;
+    // After the second statement, equal key ranges leave all other rows in the first part.
+    for change in ["SELECT", "INSERT INTO t VALUES (9e18, 0)"] {
+        grid.session(1).batch(change).await.unwrap();
+        for gateway in [1, 2] {
+            // A busy machine may starve the threads of low priority, and the scan then does without them.
+            eventually(&format!("a parallel scan at gateway {gateway} after {change}"), SETTLE, async || {
+                let before = counts().await?;
+                let sum = grid.session(gateway).value("SELECT sum(n) FROM t WHERE md5(n::text) <> ''").await.unwrap();
+                assert_eq!(sum, (LARGE * (LARGE + 1) / 2).to_string());
+                let after = counts().await?;
+                let [rows, parallel] = [0, 1].map(|at| after[at] - before[at]);
+                ensure!((LARGE..LARGE * 5 / 4).contains(&rows), "{rows} rows were read");
+                ensure!(!has_several_cores || 2 * parallel > rows, "{parallel} of {rows} rows were read in parallel");
+                Ok(())
+            })
+            .await;
+            // The first error in key order is reported, although later parts meet theirs earlier.
+            let failing =
+                format!("SELECT sum(1 / (n - {}) + (n * (n / {} * 99999))::int) FROM t", LARGE / 4, LARGE / 3);
+            assert_eq!(grid.session(gateway).value(&failing).await.unwrap_err().code(), Some("22012"));
+        }
+    }
     grid.finish().await;
 }

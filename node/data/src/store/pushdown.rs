@@ -4,11 +4,44 @@
 
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
 use quorate_sql::pushdown_plan::{self, Runner};
 use quorate_txn::traits::{JoinedRows, PushdownEngine, PushdownRunner};
+
+static RUNNING_PAGES: AtomicU64 = AtomicU64::new(0);
+static ROWS: AtomicU64 = AtomicU64::new(0);
+static PARALLEL_ROWS: AtomicU64 = AtomicU64::new(0);
+
+/// The rows that pushdown plans have read in this process, and those of them whose page began or ended while another
+/// thread was reading one.
+pub fn totals() -> (u64, u64) {
+    (ROWS.load(Relaxed), PARALLEL_ROWS.load(Relaxed))
+}
+
+/// Adds a page to the [`totals`] when it is dropped. A thread reads a page without yielding.
+struct CountedPage {
+    rows: u64,
+    began_in_parallel: bool,
+}
+
+impl CountedPage {
+    fn begin() -> CountedPage {
+        CountedPage { rows: 0, began_in_parallel: RUNNING_PAGES.fetch_add(1, Relaxed) > 0 }
+    }
+}
+
+impl Drop for CountedPage {
+    fn drop(&mut self) {
+        ROWS.fetch_add(self.rows, Relaxed);
+        if RUNNING_PAGES.fetch_sub(1, Relaxed) > 1 || self.began_in_parallel {
+            PARALLEL_ROWS.fetch_add(self.rows, Relaxed);
+        }
+    }
+}
 
 /// Runs the SQL engine's pushdown plans.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +51,8 @@ pub struct SqlPushdownExecutor;
 /// fails only its statement (XX000).
 struct RunningPlan {
     runner: Option<Runner>,
+    /// `None` before the first row, and for a plan that only serves as a predicate.
+    page: Option<CountedPage>,
 }
 
 fn encode_error(error: Error) -> Bytes {
@@ -31,7 +66,7 @@ fn panicked() -> Bytes {
 impl PushdownEngine for SqlPushdownExecutor {
     fn begin(&self, plan: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
         match Runner::new(plan) {
-            Ok(runner) => Ok(Box::new(RunningPlan { runner: Some(runner) })),
+            Ok(runner) => Ok(Box::new(RunningPlan { runner: Some(runner), page: None })),
             Err(error) => Err(encode_error(error)),
         }
     }
@@ -40,6 +75,7 @@ impl PushdownEngine for SqlPushdownExecutor {
 impl RunningPlan {
     #[inline]
     fn push(&mut self, push: impl FnOnce(&mut Runner) -> Result<bool, Error>) -> Result<bool, Bytes> {
+        self.page.get_or_insert_with(CountedPage::begin).rows += 1;
         let runner = self.runner.as_mut().ok_or_else(panicked)?;
         catch_unwind(AssertUnwindSafe(|| push(runner))).map_or_else(
             |_| {

@@ -17,7 +17,6 @@ use quorate_sql::pushdown_plan;
 use quorate_sql::storage::{JoinedRange, Placement, Scan, ScanCursor, ScanPage, StoredRow};
 use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanPushdown, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
-use quorate_txn::traits::SetRouter;
 
 use super::SessionTransaction;
 use crate::database::errors::map_changed_error;
@@ -156,16 +155,8 @@ impl SessionTransaction {
         let ((start, end), reads_ahead) = (bounds(scan, position), self.reads_ahead(scan, &progress));
         let mut points = Vec::new();
         if reads_ahead && sets.len() == 1 && !scan.reverse {
-            let find =
-                || self.database.router.local_element(set).map(|it| splits::split_points(&*it, &scan.range, &start));
-            points.extend(
-                progress
-                    .splits
-                    .get_or_insert_with(|| find().unwrap_or_default())
-                    .iter()
-                    .filter(|it| **it > start)
-                    .cloned(),
-            );
+            let advance = progress.splits.advance((&self.database, set), &scan.range, &start, &progress.ahead);
+            points = Box::pin(advance).await.to_vec();
         }
         let parts = [start].into_iter().chain(points.clone()).zip(points.iter().cloned().chain([end]));
         let mut batch = Vec::from_iter(parts.map(|part| self.page_request(set, part, scan, is_first)));

@@ -12,6 +12,7 @@ use quorate_sql::storage::ScanCursor;
 use quorate_txn::coordinator::ReadAhead;
 
 use super::merged::Leftovers;
+use super::splits::Splits;
 
 /// The state of one scan.
 #[derive(Default)]
@@ -19,8 +20,8 @@ pub(super) struct ScanProgress {
     /// A page in this transaction has ended before its set's range did.
     pub(super) had_full_page: bool,
     pub(super) ahead: ReadAhead,
-    /// The keys that divide a scan of one set into parts, once they have been chosen.
-    pub(super) splits: Option<Vec<Bytes>>,
+    /// The parts of a scan of one set.
+    pub(super) splits: Splits,
     pub(super) leftovers: Option<Leftovers>,
 }
 

@@ -1,35 +1,86 @@
 //! Divides a long scan of one replica set into parts that are read ahead in parallel.
 //!
-//! The bounds are interpolated between the keys at both ends, as this instance's element has them. They only guide the
+//! The bounds are interpolated between the scan's position and the last key. That gives uneven parts if the keys are
+//! skewed, so the current part is divided again when the later ones have been read. The bounds only guide the
 //! read-ahead: the scan still returns every part, in key order.
 
 use std::ops::Range;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_txn::protocol::{ReadOp, ReadResponse, ReadResult};
-use quorate_txn::traits::LocalReads;
+use quorate_txn::coordinator::{Options, ReadAhead, ScanRange};
+use quorate_txn::protocol::{ReadOp, ReadResponse, ReadResult, SetId};
+use quorate_txn::traits::SetRouter as _;
 
-/// A part must be expected to be this many times as long as the scan so far.
+use crate::database::state::DatabaseState;
+
+/// A part must be expected to have this many pages.
 const PART_PAGES_MIN: u128 = 3;
+/// The pages between two attempts to divide a scan.
+const PAGES_PER_ATTEMPT: u32 = 4;
+/// A scan with this many parts left is not divided further.
+const POINTS_MAX: usize = 32;
+/// How long a leader may take to find the first or last key.
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// One more than there are cores, since the parts are uneven.
-static PARTS_MAX: LazyLock<u128> = LazyLock::new(|| 1 + quorate_platform::cores().min(7) as u128);
+/// The number of parts that are worth reading at once.
+static CORES: LazyLock<usize> = LazyLock::new(|| quorate_platform::cores().min(7));
 
-/// The ascending keys at which to divide the rest of `range`, from `position` on.
-pub(super) fn split_points(element: &dyn LocalReads, range: &Range<Bytes>, position: &[u8]) -> Vec<Bytes> {
-    let outermost = |reverse| {
-        let (start, end) = (range.start.clone(), range.end.clone());
-        let read = ReadOp::Scan { start, end, reverse, rows_max: 1, bytes_max: 1, pushdown: None };
-        let ReadResponse::Rows(results) = element.read(element.newest_snapshot().0, true, &[read])? else {
-            return None;
+/// The parts of one scan.
+#[derive(Default)]
+pub(super) struct Splits {
+    /// The ascending keys at which the later parts begin.
+    points: Vec<Bytes>,
+    /// Where the previous page began.
+    previous: Option<Bytes>,
+    pages_until_attempt: u32,
+}
+
+impl Splits {
+    /// The keys that divide `range` beyond `position`, where the next page begins.
+    pub(super) async fn advance(
+        &mut self,
+        (database, set): (&DatabaseState, SetId),
+        range: &Range<Bytes>,
+        position: &Bytes,
+        ahead: &ReadAhead,
+    ) -> &[Bytes] {
+        self.points.retain(|point| point > position);
+        let previous = self.previous.replace(position.clone());
+        self.pages_until_attempt = self.pages_until_attempt.saturating_sub(1);
+        let part = position.clone()..self.points.first().unwrap_or(&range.end).clone();
+        // Dividing a part discards the pages that it has ready.
+        let has_idle_core = || ahead.unfinished_ranges(&part.end).is_some_and(|count| count < *CORES);
+        if self.pages_until_attempt > 0 || self.points.len() >= POINTS_MAX || !has_idle_core() {
+            return &self.points;
+        }
+        self.pages_until_attempt = PAGES_PER_ATTEMPT;
+        let first = match previous {
+            None => outermost_key(database, set, range.clone(), false).await,
+            known => known,
         };
-        let ReadResult::Page { rows, .. } = results.first()? else { return None };
-        rows.iter().next().map(|(key, _)| Bytes::copy_from_slice(key))
+        if let Some((first, last)) = first.zip(outermost_key(database, set, part, true).await) {
+            // One more part than there are cores, since the parts are uneven.
+            self.points.splice(..0, interpolate(&first, position, &last, 1 + *CORES as u128));
+        }
+        &self.points
+    }
+}
+
+/// The first key of a range, or with `reverse` the last, at any snapshot.
+async fn outermost_key(database: &DatabaseState, set: SetId, range: Range<Bytes>, reverse: bool) -> Option<Bytes> {
+    let Range { start, end } = range;
+    let Some(element) = database.router.local_element(set) else {
+        let range = ScanRange { start, end, reverse, rows_max: 1, bytes_max: 1, pushdown: None, predicate: None };
+        let mut reader = database.coordinator.begin(Options::default());
+        let page = tokio::time::timeout(LOOKUP_TIMEOUT, reader.scan(set, &range)).await.ok()?.ok()?;
+        return page.rows.first().map(|(key, _)| Bytes::copy_from_slice(key));
     };
-    outermost(false)
-        .zip(outermost(true))
-        .map_or_else(Vec::new, |(first, last)| interpolate(&first, position, &last, *PARTS_MAX))
+    let read = ReadOp::Scan { start, end, reverse, rows_max: 1, bytes_max: 1, pushdown: None };
+    let ReadResponse::Rows(results) = element.read(element.newest_snapshot().0, true, &[read])? else { return None };
+    let ReadResult::Page { rows, .. } = results.first()? else { return None };
+    rows.iter().next().map(|(key, _)| Bytes::copy_from_slice(key))
 }
 
 /// In a key, an integer that is not negative is this tag plus its length, and then its significant bytes.
@@ -46,8 +97,9 @@ fn integer_bytes(number: u128) -> Vec<u8> {
     [&[INTEGER_TAG + 16 - skipped as u8], &number.to_be_bytes()[skipped as usize..]].concat()
 }
 
-/// Treats what follows the common prefix as a number: as an integer if the keys differ in an integer's length, which
-/// is no digit, and otherwise as the next 16 bytes.
+/// The ascending keys that divide the range from `position` to `last`, given that one page reaches from `first` to
+/// `position`. Treats what follows the common prefix as a number: as an integer if the keys differ in an integer's
+/// length, which is no digit, and otherwise as the next 16 bytes.
 fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> Vec<Bytes> {
     if !(first < position && position < last) {
         return Vec::new();

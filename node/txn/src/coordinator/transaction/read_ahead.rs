@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_budget::Charge;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
@@ -66,6 +67,15 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
+    /// The number of ranges that have not been read to their ends. `None` if the scan need not wait for the range that
+    /// ends at `end`, because some of its pages are ready.
+    #[must_use]
+    pub fn unfinished_ranges(&self, end: &Bytes) -> Option<usize> {
+        let is_ready = |stream: &Stream| stream.pages.len() > 1 && stream.next.span().end.as_ref() == Some(end);
+        let unfinished = self.streams.iter().filter(|stream| !stream.task.is_finished());
+        (!self.streams.iter().any(is_ready)).then(|| unfinished.count())
+    }
+
     /// Whether the process and the session have memory for speculative pages.
     pub fn has_memory() -> bool {
         PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_MEMORY_DIVISOR
