@@ -596,6 +596,9 @@ pub enum Command {
         /// Also delete the orphaned rows, applying ON DELETE actions to their own children.
         #[arg(long, requires = "orphans")]
         delete: bool,
+        /// Continue an interrupted run: skip the rows whose copies the last dbVerify has found identical.
+        #[arg(long, conflicts_with = "orphans")]
+        resume: bool,
     },
 }
 

@@ -286,8 +286,8 @@ impl Session {
                 Ok(Exit::Done)
             }
             Command::DbAdvise { database, replica_sets } => self.db_advise(database, *replica_sets).await,
-            Command::DbVerify { database, orphans: true, delete } => self.db_orphans(database, *delete).await,
-            Command::DbVerify { database, .. } => self.db_verify(database).await,
+            Command::DbVerify { database, orphans: true, delete, .. } => self.db_orphans(database, *delete).await,
+            Command::DbVerify { database, resume, .. } => self.db_verify(database, *resume).await,
             Command::DbBackup(args) => self.db_backup(args).await,
             Command::DbRestore(args) => self.db_restore(args).await,
             Command::DbStandby(args) => self.db_standby(args).await,
@@ -521,8 +521,8 @@ impl Session {
         Ok(())
     }
 
-    async fn db_verify(&self, database: &str) -> Result<Exit, Failure> {
-        let request = pb::DbVerifyRequest { database: database.to_owned() };
+    async fn db_verify(&self, database: &str, resume: bool) -> Result<Exit, Failure> {
+        let request = pb::DbVerifyRequest { database: database.to_owned(), resume, run_id: rand::random::<u64>() | 1 };
         let send = async |mut client: pb::AdminClient<_>| client.db_verify(request.clone()).await;
         // The time grows with the database, and the grid itself gives up on a copy that stalls.
         let answer = self.grid.call(Kind::ReadOnly, Duration::MAX, send);

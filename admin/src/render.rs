@@ -310,7 +310,11 @@ pub fn verification(reply: &pb::DbVerifyReply, zone: Zone) -> String {
         }
     }
     let title = format!("Database {} verification as of {}", reply.database, zone.ctime(reply.as_of_ms));
-    format!("{title}\n\n{}", table::render(&columns, &rows))
+    let resumed = match reply.replica_sets.iter().map(|set| set.resumed_rows).sum::<u64>() {
+        0 => String::new(),
+        rows => format!("\nResumed after {rows} rows and index entries that an earlier run has compared\n"),
+    };
+    format!("{title}\n\n{}{resumed}", table::render(&columns, &rows))
 }
 
 /// The result of a verification: `Ok` when all replicas are identical and all indexes agree with their tables.
@@ -341,7 +345,7 @@ pub fn verification_result(reply: &pb::DbVerifyReply) -> Result<String, Refused>
     }
     if !unknown.is_empty() {
         parts.push(format!("not every replica could be compared in replica set {unknown}"));
-        hints.push("The table shows why a replica returned no hash; run dbVerify again when its instance is back");
+        hints.push("The table shows why a replica returned no hash; run dbVerify -resume when its instance is back");
     }
     Err(Refused { number: 0, text: parts.join("; "), hint: hints.join("\n  ") })
 }

@@ -28,7 +28,7 @@ RS Index Elem Host  Instance  Hash             Message
         differs.err,
         "Error : replicas differ in replica set 2; not every replica could be compared in replica set 3\n  \
          This is a bug. Keep the data directories of all instances, and report it\n  \
-         The table shows why a replica returned no hash; run dbVerify again when its instance is back\n"
+         The table shows why a replica returned no hash; run dbVerify -resume when its instance is back\n"
     );
     let json: serde_json::Value = serde_json::from_str(&grid.run("dbVerify database1 --json").out).expect("JSON");
     assert_eq!(json["identical"], false);
@@ -48,7 +48,7 @@ fn a_long_verification_shows_its_progress_and_ends_with_its_client() {
     verifying.wait().expect("it ends");
     let ended = async {
         let mut client = quorate_proto::admin::AdminClient::connect(format!("http://{}", grid.at)).await.expect("up");
-        let request = quorate_proto::admin::DbVerifyRequest { database: "database1".to_owned() };
+        let request = quorate_proto::admin::DbVerifyRequest { database: "database1".to_owned(), ..Default::default() };
         while !client.db_verify_progress(request.clone()).await.expect("a reply").into_inner().phase.is_empty() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }

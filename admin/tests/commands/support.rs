@@ -336,6 +336,7 @@ impl Port for Group {
         &self,
         _model: &Model,
         database: &Database,
+        _request: &pb::DbVerifyRequest,
         report: ReportProgress<'_>,
     ) -> Result<Vec<SetHashes>, PortError> {
         report(0.25);
@@ -350,6 +351,7 @@ impl Port for Group {
                 .map(|member| (*member, changed.get(member).cloned().unwrap_or_else(|| Ok(format!("{:016x}", set.id)))))
                 .collect(),
             message: String::new(),
+            resumed_rows: 0,
         });
         Ok(sets.collect())
     }

@@ -286,13 +286,14 @@ impl Port for OperatorPort {
         &self,
         model: &Model,
         database: &Database,
+        request: &pb::DbVerifyRequest,
         report: ReportProgress<'_>,
     ) -> Result<Vec<SetHashes>, PortError> {
         let running = self.running().ok_or(PortError::Refused(Refused::NoGrid))?;
         let handle = self.databases.find(&database.name);
         let handle =
             handle.ok_or_else(|| PortError::Failed(format!("database {} is not known here yet", database.name)))?;
-        Ok(verify::verify(&running, handle.router(), model, database, report).await)
+        Ok(verify::verify(&running, handle.router(), model, database, request, report).await)
     }
 
     async fn verify_indexes(

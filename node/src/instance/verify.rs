@@ -1,6 +1,8 @@
 //! `dbVerify`: appends a mark to each replica set's log, at which every replica hashes its rows, and collects the
 //! hashes for comparison. A scrub does the same at a limited pace.
 
+mod resume;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,9 +11,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use quorate_data::{Elements, Router};
+use quorate_levels::Feature;
 use quorate_management::model::{Database, ReplicaSet};
 use quorate_management::service::{ReportProgress, SetHashes};
 use quorate_management::{ElementNumber, InstanceNumber, Model};
+use quorate_proto::admin as pb;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Service};
 use quorate_txn::clock::Timestamp;
@@ -22,6 +26,7 @@ use quorate_txn::traits::{CallError as SetError, SetRouter as _};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use self::resume::Resumption;
 use super::services::Services;
 
 /// Requests an element's hash at a mark.
@@ -38,6 +43,9 @@ const ASKS_FRACTION: u8 = 3;
 
 /// A last byte with which a verification that has ended tells an element to stop hashing.
 const CANCELS: u8 = 4;
+
+/// A byte after which a [`resume::Request`] follows.
+const RESUMES: u8 = 5;
 
 /// How often a verification asks the elements how far they are.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -90,6 +98,8 @@ fn respond(elements: &Elements, mut message: Bytes) -> Result<Bytes, String> {
     } else if message[..] == [CANCELS] {
         element.replica().cancel_checkpoint_hash(nonce);
         serde_json::to_vec(&())
+    } else if let [RESUMES, request @ ..] = &message[..] {
+        resume::respond(&element.replica(), nonce, request)
     } else if message[..] == [OUTVOTED] {
         // A store that has replaced the hashed one does not know the mark.
         if let Some(rows) = element.replica().checkpoint_rows_hash(nonce) {
@@ -121,16 +131,36 @@ struct HashJob {
 }
 
 impl Hashing {
-    async fn hash_set(&self, router: &Arc<Router>, model: &Model, set: &ReplicaSet) -> SetHashes {
-        let begin_attempt = |nonce| {
+    async fn hash_set(
+        &self,
+        router: &Arc<Router>,
+        model: &Model,
+        set: &ReplicaSet,
+        request: &pb::DbVerifyRequest,
+    ) -> SetHashes {
+        let resumption = match model.level >= Feature::ResumedVerification.level() {
+            true => Some(Resumption::begin(&self.running, model, (self.database, set), request).await),
+            false => None,
+        };
+        let resumption = resumption.as_ref();
+        let begin_attempt = |nonce| async move {
             // The mark of a failed attempt may be in the log.
             self.cancel(|job| job.set == set.id);
             let instances = model.copies(set).map(|copy| copy.instance).filter(|instance| model.instances[instance].up);
             self.jobs.lock().extend(instances.map(|instance| HashJob { instance, set: set.id, nonce }));
+            if let Some(resumption) = resumption {
+                resumption.announce(nonce).await;
+            }
         };
         let hashes = match mark(router, set.id, 0, begin_attempt).await {
-            Ok(nonce) => collect_hashes(&self.running, model, self.database, set, nonce).await,
-            Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message },
+            Ok(nonce) => {
+                let hashes = collect_hashes(&self.running, model, self.database, set, nonce);
+                match resumption {
+                    Some(resumption) => resumption.follow(nonce, hashes).await,
+                    None => hashes.await,
+                }
+            }
+            Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message, resumed_rows: 0 },
         };
         if hashes.message.is_empty() && hashes.hashes.values().all(Result::is_ok) {
             self.jobs.lock().retain(|job| job.set != set.id);
@@ -176,12 +206,13 @@ pub(crate) async fn verify(
     router: &Arc<Router>,
     model: &Model,
     database: &Database,
+    request: &pb::DbVerifyRequest,
     report: ReportProgress<'_>,
 ) -> Vec<SetHashes> {
     let hashing = Hashing { running: running.clone(), database: database.number, jobs: Mutex::default() };
     tokio::select! {
         biased;
-        hashes = join_all(database.sets.iter().map(|set| hashing.hash_set(router, model, set))) => hashes,
+        hashes = join_all(database.sets.iter().map(|set| hashing.hash_set(router, model, set, request))) => hashes,
         never = hashing.report_forever(report) => never,
     }
 }
@@ -194,7 +225,7 @@ pub(super) async fn scrub_set(
     database: u32,
     set: &ReplicaSet,
 ) -> Result<(), String> {
-    let nonce = mark(router, set.id, SCRUB_NONCE_BITS, drop).await?;
+    let nonce = mark(router, set.id, SCRUB_NONCE_BITS, |_| async {}).await?;
     let SetHashes { index, hashes, .. } = collect_hashes(running, model, database, set, nonce).await;
     let Some(outvoted) = outvoted(&hashes) else {
         let database = &model.databases[&database].name;
@@ -238,17 +269,22 @@ async fn collect_hashes(running: &Services, model: &Model, database: u32, set: &
         });
         (element, hash)
     });
-    SetHashes { set: set.id, index, hashes: hashes.collect(), message: String::new() }
+    SetHashes { set: set.id, index, hashes: hashes.collect(), message: String::new(), resumed_rows: 0 }
 }
 
 /// Appends a mark to a set's log, retrying through an election, and returns its nonce, which has `bits` set.
 /// `announce` gets the nonce of each attempt before it is sent.
-async fn mark(router: &Arc<Router>, set: SetId, bits: u64, announce: impl Fn(u64)) -> Result<u64, String> {
+async fn mark<F: Future<Output = ()>>(
+    router: &Arc<Router>,
+    set: SetId,
+    bits: u64,
+    announce: impl Fn(u64) -> F,
+) -> Result<u64, String> {
     let until = Instant::now() + MARK_TIMEOUT;
     loop {
         // Each attempt has a new nonce, because the previous one may be in the log too.
         let nonce = rand::random::<u64>() | bits;
-        announce(nonce);
+        announce(nonce).await;
         let operation = Operation::Checkpoint { nonce };
         let request = Request::new(Sender::Set(set), Timestamp::ZERO, operation);
         let failure = match router.call(set, request).await.map(|response| response.result) {

@@ -49,7 +49,9 @@ pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.des
 /// Points that pause (`NAME=hold`). `element.close` pauses the closing of an element until its desired state changes.
 /// `instance.serving` pauses all serving of sessions and transactions. `distribution.reached` pauses a distribution
 /// just before its end is recorded. With `grid.level`, a new grid stays one feature level behind until it is finalized.
-pub const PAUSE_POINTS: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
+/// `element.hashing` pauses each hash of an element's rows after its first MiB.
+pub const PAUSE_POINTS: &[&str] =
+    &["element.close", "element.hashing", "instance.serving", "distribution.reached", "grid.level"];
 
 /// Protocol rules that can be disabled (`NAME=break`), to show that an end-to-end test would notice. The grid can then
 /// lose writes and return wrong data.

@@ -118,6 +118,6 @@ mod torture;
 mod tpch;
 mod trigger_events;
 mod troubleshooting;
-mod verify_after_moves;
+mod verify;
 mod without_element;
 mod witnesses;

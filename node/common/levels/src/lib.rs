@@ -158,6 +158,8 @@ features! {
     RestoredSlots = 5,
     /// Leaders' instances take steps of builds, moves, restores and verifications. Older binaries know no such request.
     SharedBulkWork = 5,
+    /// Replicas keep the position of `dbVerify`, and hash from there. Older binaries know no such request.
+    ResumedVerification = 5,
     /// Replicas run joins. Older binaries know neither the request nor its plan.
     JoinPushdown = 5,
     /// Reads that accept a leader's short lease. Older binaries cannot decode such a request.

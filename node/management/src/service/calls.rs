@@ -562,7 +562,8 @@ impl pb::Admin for AdminService {
             let model = self.port.read().await?;
             let database = loaded(&model, &name)?;
             let replicas = self.verifications.begin_phase(&name, "replicas");
-            let hashes = self.port.verify(&model, database, &|fraction| replicas.report(fraction)).await?;
+            let hashes =
+                self.port.verify(&model, database, request.get_ref(), &|fraction| replicas.report(fraction)).await?;
             let mut reply = verification::verification(&model, database, &hashes, self.port.now_ms());
             if reply.identical {
                 let indexes = self.verifications.begin_phase(&name, "indexes");

@@ -58,6 +58,8 @@ pub struct SetHashes {
     pub hashes: BTreeMap<ElementNumber, Result<String, String>>,
     /// Why the set could not be compared; empty when it was.
     pub message: String,
+    /// The number of first rows that the hashes leave out, because an interrupted verification has compared them.
+    pub resumed_rows: u64,
 }
 
 /// The replica sets that remain after a loss.
@@ -148,6 +150,7 @@ pub trait Port: BackupPort + 'static {
         &self,
         model: &Model,
         database: &Database,
+        request: &pb::DbVerifyRequest,
         report: ReportProgress<'_>,
     ) -> Result<Vec<SetHashes>, PortError>;
 

@@ -40,6 +40,7 @@ pub(super) fn verification(model: &Model, database: &Database, hashes: &[SetHash
                 number,
                 index: found.map_or(0, |found| found.index),
                 identical,
+                resumed_rows: found.map_or(0, |found| found.resumed_rows),
                 message: found.map_or_else(|| "not compared".to_owned(), |found| found.message.clone()),
                 elements,
             }

@@ -47,7 +47,7 @@ mod tests;
 mod txn_bitmap;
 mod validate;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -73,8 +73,8 @@ pub use epochs::Retention;
 pub use ingest::ingested_rows;
 use leader::{GatewayInfo, Leader};
 use read_index::QuorumCheck;
-use row_hash::HashJob;
-pub use row_hash::{RowsHash, SCRUB_NONCE_BITS};
+use row_hash::{HashJob, HashRequests};
+pub use row_hash::{HashPrefix, RowsHash, SCRUB_NONCE_BITS};
 pub use set_loss::SurvivorState;
 use state::{State, Wait, WaitResult};
 
@@ -208,8 +208,8 @@ pub struct ReplicaSet {
     log: OnceLock<Arc<dyn ReplicaLog>>,
     router: OnceLock<Arc<dyn SetRouter>>,
     hashes: Arc<Mutex<BTreeMap<u64, HashJob>>>,
-    /// The nonces of `Checkpoint` commands that were cancelled before they were applied. Locked after `hashes`.
-    hashes_cancelled_early: Mutex<VecDeque<u64>>,
+    /// Locked after `hashes`.
+    hash_requests: Mutex<HashRequests>,
     raft_state: Mutex<RaftState>,
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
@@ -253,7 +253,7 @@ impl ReplicaSet {
             log: OnceLock::new(),
             router: OnceLock::new(),
             hashes: Arc::default(),
-            hashes_cancelled_early: Mutex::default(),
+            hash_requests: Mutex::default(),
             raft_state: Mutex::new(RaftState { written: raft_state.clone(), flushed: raft_state }),
             violations: AtomicU64::new(0),
             target_level: AtomicU32::new(0),

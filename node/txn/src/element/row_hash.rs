@@ -2,16 +2,25 @@
 //!
 //! The hash depends only on the log up to that command, and not on how a replica has flushed or compacted its store. A
 //! job that is no longer listed stops at its next report, and has no result.
+//!
+//! A job also records the hashes of growing prefixes of the rows, at points that depend only on those rows. A
+//! verification that is interrupted can then continue after the last prefix that all replicas agree on.
 
-use std::ops::ControlFlow;
+use std::collections::VecDeque;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::Xxh3;
 
 use super::{FatalError, ReplicaSet};
 use crate::clock::Timestamp;
-use crate::protocol::LogIndex;
+use crate::failpoint;
+use crate::protocol::{LogIndex, next_key};
 use crate::store::StoreError;
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -26,9 +35,70 @@ const HASHES_MAX: usize = 16;
 /// [`super::Options::scrub_pace`], and is given up when the next scrub begins.
 pub const SCRUB_NONCE_BITS: u64 = 0xffff_ffff << 32;
 
+/// Each prefix is longer than the previous one by this many bytes, and by at least a [`PREFIX_GROWTH_DIVISOR`]th. A
+/// terabyte thus has some thousands of prefixes.
+const PREFIX_STEP_BYTES: u64 = 256 << 10;
+const PREFIX_GROWTH_DIVISOR: u64 = 256;
+
+/// The hash of the first rows that a job has read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HashPrefix {
+    /// The first key after those rows.
+    pub end: Bytes,
+    /// Their number.
+    pub rows: u64,
+    hash: u64,
+}
+
+/// What verifications have told an element. None of it is durable.
+#[derive(Default)]
+pub(super) struct HashRequests {
+    /// The nonces of `Checkpoint` commands that have not been applied yet, each with the key at which its hash is to
+    /// start, or `None` if it is cancelled.
+    early: VecDeque<(u64, Option<Bytes>)>,
+    saved_position: Bytes,
+}
+
+impl HashRequests {
+    fn add_early(&mut self, nonce: u64, start: Option<Bytes>) {
+        self.early.truncate(HASHES_MAX - 1);
+        self.early.push_front((nonce, start));
+    }
+}
+
+/// The hash of the rows so far.
+#[derive(Default)]
+struct RowHasher {
+    hash: Xxh3,
+    rows: u64,
+    bytes: u64,
+    prefix_bytes: u64,
+    is_damaged: bool,
+}
+
+impl RowHasher {
+    /// Returns the prefix that this row completes, if any.
+    fn add(&mut self, key: &[u8], commit: Timestamp, value: &[u8]) -> Option<HashPrefix> {
+        self.hash.update(&(key.len() as u64).to_be_bytes());
+        self.hash.update(key);
+        self.hash.update(&commit.0.to_be_bytes());
+        self.hash.update(&(value.len() as u64).to_be_bytes());
+        self.hash.update(value);
+        (self.rows, self.bytes) = (self.rows + 1, self.bytes + (key.len() + value.len()) as u64);
+        let step = PREFIX_STEP_BYTES.max(self.prefix_bytes / PREFIX_GROWTH_DIVISOR);
+        if self.bytes < self.prefix_bytes + step || self.is_damaged {
+            return None;
+        }
+        self.prefix_bytes = self.bytes;
+        Some(HashPrefix { end: next_key(key), rows: self.rows, hash: self.hash.digest() })
+    }
+}
+
 /// The hashing of an element's rows for one `Checkpoint` command.
 #[derive(Default)]
 pub(super) struct HashJob {
+    start: Bytes,
+    prefixes: Vec<HashPrefix>,
     keys_read: u64,
     /// A key that was read a moment ago.
     position: Vec<u8>,
@@ -73,32 +143,54 @@ impl ReplicaSet {
     pub fn cancel_checkpoint_hash(&self, nonce: u64) {
         let mut hashes = self.hashes.lock();
         if hashes.remove(&nonce).is_none() {
-            let mut cancelled = self.hashes_cancelled_early.lock();
-            cancelled.truncate(HASHES_MAX - 1);
-            cancelled.push_front(nonce);
+            self.hash_requests.lock().add_early(nonce, None);
         }
+    }
+
+    /// Makes the hash of a coming `Checkpoint` command leave out the keys before `start`. The request may be lost, so
+    /// the caller must check with [`Self::checkpoint_prefixes`].
+    pub fn start_checkpoint_hash_at(&self, nonce: u64, start: Bytes) {
+        self.hash_requests.lock().add_early(nonce, Some(start));
+    }
+
+    /// The key at which the hash of a `Checkpoint` command has started, and those of its prefixes so far whose numbers
+    /// are in `numbers`.
+    pub fn checkpoint_prefixes(&self, nonce: u64, numbers: Range<usize>) -> Option<(Bytes, Vec<HashPrefix>)> {
+        let hashes = self.hashes.lock();
+        let job = hashes.get(&nonce)?;
+        Some((job.start.clone(), job.prefixes.iter().take(numbers.end).skip(numbers.start).cloned().collect()))
+    }
+
+    /// Keeps a verification's position in memory, so that it outlives the instance that runs the verification.
+    pub fn save_verify_position(&self, position: Bytes) {
+        self.hash_requests.lock().saved_position = position;
+    }
+
+    /// The last argument of [`Self::save_verify_position`]; empty if there is none.
+    pub fn saved_verify_position(&self) -> Bytes {
+        self.hash_requests.lock().saved_position.clone()
     }
 
     /// Starts to hash the current rows in the background.
     pub(super) fn hash_rows(&self, nonce: u64, index: LogIndex, max_timestamp: Timestamp) {
         let is_scrub = |nonce: u64| nonce & SCRUB_NONCE_BITS == SCRUB_NONCE_BITS;
-        {
+        let start = {
             let mut hashes = self.hashes.lock();
-            if self.hashes_cancelled_early.lock().contains(&nonce) {
-                return;
-            }
+            let requested = self.hash_requests.lock().early.iter().find(|(other, _)| *other == nonce).cloned();
+            let Some(start) = requested.map_or(Some(Bytes::new()), |(_, start)| start) else { return };
             hashes.retain(|other, _| !(is_scrub(nonce) && is_scrub(*other)));
-            hashes.insert(nonce, HashJob::default());
+            hashes.insert(nonce, HashJob { start: start.clone(), ..HashJob::default() });
             if hashes.len() > HASHES_MAX {
                 let other = hashes.keys().copied().find(|key| *key != nonce);
                 hashes.remove(&other.expect("there are several"));
             }
-        }
-        let progress = Arc::new(Mutex::new((xxhash_rust::xxh3::Xxh3::new(), 0u64, false)));
+            start
+        };
+        let progress = Arc::new(Mutex::new(RowHasher::default()));
         let (visit_progress, closed) = (progress.clone(), self.closed.clone());
         let (hashes, is_closed) = (self.hashes.clone(), self.closed.clone());
         let is_obsolete = move || is_closed.load(Ordering::Acquire) || !hashes.lock().contains_key(&nonce);
-        let mut step = is_scrub(nonce).then(|| self.options.scrub_pace.stepper(is_obsolete));
+        let mut step = is_scrub(nonce).then(|| self.options.scrub_pace.stepper(is_obsolete.clone()));
         let (hashes, mut keys_read) = (self.hashes.clone(), 0u64);
         let visit = move |key: &[u8], version: &[u8]| {
             if closed.load(Ordering::Acquire) || step.as_mut().is_some_and(|step| step().is_break()) {
@@ -111,20 +203,20 @@ impl ReplicaSet {
                 job.keys_read = keys_read;
                 key.clone_into(&mut job.position);
             }
-            let (hash, rows, damaged) = &mut *visit_progress.lock();
+            let hasher = &mut *visit_progress.lock();
             match VersionHead::split(version) {
-                None => *damaged = true,
+                None => hasher.is_damaged = true,
                 // Skip deletions, because each replica compacts them at a different time.
                 Some((head, _)) if head.deleted => {}
                 // A load that has committed since the checkpoint.
                 Some((head, _)) if head.changed_at() > max_timestamp => {}
                 Some((head, value)) => {
-                    hash.update(&(key.len() as u64).to_be_bytes());
-                    hash.update(key);
-                    hash.update(&head.commit.0.to_be_bytes());
-                    hash.update(&(value.len() as u64).to_be_bytes());
-                    hash.update(value);
-                    *rows += 1;
+                    if let Some(prefix) = hasher.add(key, head.commit, value) {
+                        hashes.lock().entry(nonce).and_modify(|job| job.prefixes.push(prefix));
+                        while hasher.bytes >= 1 << 20 && failpoint::should_pause("element.hashing") && !is_obsolete() {
+                            std::thread::sleep(Duration::from_millis(10));
+                        }
+                    }
                 }
             }
             ControlFlow::Continue(())
@@ -136,10 +228,10 @@ impl ReplicaSet {
             if closed.load(Ordering::Acquire) {
                 return;
             }
-            let (hash, rows, damaged) = &*progress.lock();
+            let hasher = progress.lock();
             match result {
-                Ok(()) if !damaged => {
-                    let hash = RowsHash { index, rows: *rows, hash: hash.digest() };
+                Ok(()) if !hasher.is_damaged => {
+                    let hash = RowsHash { index, rows: hasher.rows, hash: hasher.hash.digest() };
                     if let Some(entry) = hashes.lock().get_mut(&nonce) {
                         entry.result = Some(hash);
                     }
@@ -149,6 +241,6 @@ impl ReplicaSet {
                 Err(error) => on_fatal(&FatalError::Store(error)),
             }
         };
-        self.store.kv().clone().visit_snapshot(Family::Rows, Box::new(visit), Box::new(done));
+        self.store.kv().clone().visit_snapshot(Family::Rows, start, Box::new(visit), Box::new(done));
     }
 }

@@ -277,8 +277,9 @@ pub(crate) trait Kv: Send + Sync {
     /// Copies a consistent state of the store, including all earlier writes, to a directory that does not exist yet.
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError>;
 
-    /// Takes a snapshot of a family now, and visits it, possibly on another thread. Calls `done` at the end.
-    fn visit_snapshot(self: Arc<Self>, family: Family, visit: EntryVisitor, done: Completion);
+    /// Takes a snapshot of a family now, and visits it from `start` on, possibly on another thread. Calls `done` at the
+    /// end.
+    fn visit_snapshot(self: Arc<Self>, family: Family, start: Bytes, visit: EntryVisitor, done: Completion);
 
     /// A token that lives until the store's files are closed, which is some time after its last reference is dropped.
     fn open_files(&self) -> std::sync::Weak<()> {
@@ -423,9 +424,9 @@ impl Kv for MemoryKv {
         Err(StoreError::Unsupported("a store in memory is copied with MemoryDisk::copy"))
     }
 
-    fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
+    fn visit_snapshot(self: Arc<Self>, family: Family, start: Bytes, mut visit: EntryVisitor, done: Completion) {
         for (key, value) in self.current.read().get(&family).expect("all families are there from the start") {
-            if visit(key, value).is_break() {
+            if **key >= *start && visit(key, value).is_break() {
                 break;
             }
         }

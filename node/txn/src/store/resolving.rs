@@ -191,10 +191,10 @@ impl Kv for ResolvingKv {
     }
 
     /// The rows of a load that commits during the visit may appear, with their later timestamps.
-    fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
+    fn visit_snapshot(self: Arc<Self>, family: Family, start: Bytes, mut visit: EntryVisitor, done: Completion) {
         let kv = self.kv.clone();
         if family != Family::Rows {
-            return kv.visit_snapshot(family, visit, done);
+            return kv.visit_snapshot(family, start, visit, done);
         }
         let (mut resolver, failure) = (Resolver::default(), Arc::new(Mutex::new(None)));
         let visit_failure = failure.clone();
@@ -207,7 +207,7 @@ impl Kv for ResolvingKv {
             )
         };
         let done = move |result| done(failure.lock().take().map_or(result, Err));
-        kv.visit_snapshot(family, Box::new(visit_resolved), Box::new(done));
+        kv.visit_snapshot(family, start, Box::new(visit_resolved), Box::new(done));
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StoreError> {

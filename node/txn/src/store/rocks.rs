@@ -442,7 +442,7 @@ impl Kv for RocksKv {
         })
     }
 
-    fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
+    fn visit_snapshot(self: Arc<Self>, family: Family, start: Bytes, mut visit: EntryVisitor, done: Completion) {
         // The snapshot borrows the store, so the new thread must create the snapshot itself. The caller waits until it
         // exists.
         let (taken, wait) = mpsc::channel();
@@ -454,7 +454,7 @@ impl Kv for RocksKv {
             options.fill_cache(false);
             options.set_readahead_size(256 << 10);
             let mut iterator = snapshot.raw_iterator_cf_opt(self.family(family), options);
-            iterator.seek_to_first();
+            iterator.seek(start);
             while let Some((key, value)) = iterator.item() {
                 if visit(key, value).is_break() {
                     break;

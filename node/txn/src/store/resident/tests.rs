@@ -76,7 +76,7 @@ impl Kv for Observed {
         self.kv.checkpoint(target)
     }
 
-    fn visit_snapshot(self: Arc<Self>, _: Family, _: EntryVisitor, done: Completion) {
+    fn visit_snapshot(self: Arc<Self>, _: Family, _: Bytes, _: EntryVisitor, done: Completion) {
         done(Err(StoreError::Unsupported("resident rows take no snapshots")));
     }
 }

@@ -1,0 +1,58 @@
+//! `dbVerify` after rows have moved, and after it was interrupted.
+
+use anyhow::ensure;
+use quorate_proto::admin::DbVerifyReply;
+use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
+use quorate_tests::wait::eventually;
+
+/// The gateway that runs it still has the old distribution map.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_verification_after_a_redistribution_succeeds() {
+    let grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let table =
+        "CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE); INSERT INTO t SELECT g, g FROM generate_series(1, 50) g";
+    grid.session(1).batch(table).await.unwrap();
+    for sets in [2, 1] {
+        grid.admin().must(&format!("dbDistribute {DATABASE} -replicaSets {sets} -apply")).await;
+        let verified = grid.admin().verify(DATABASE).await.unwrap();
+        assert!(verified.indexes_message.is_empty() && !verified.indexes.is_empty(), "{verified:?}");
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_verification_resumes_after_the_death_of_any_instance() {
+    const ROWS: u64 = 4000;
+    let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
+    let table = format!(
+        "CREATE TABLE t (id int PRIMARY KEY, v text);
+         INSERT INTO t SELECT i, repeat('x', 1000) FROM generate_series(1, {ROWS}) i"
+    );
+    grid.session(1).batch(&table).await.unwrap();
+    for victim in 1..=3 {
+        grid.kill(victim);
+        grid.restart_with(victim, &["element.hashing=hold".to_owned()]);
+        grid.settled().await;
+        let saves = |grid: &Grid| (1..=3).map(|it| grid.log_text(it).matches("has saved a position").count()).sum();
+        let (admin, saved_before): (_, usize) = (grid.admin().clone(), saves(&grid));
+        let interrupted = tokio::spawn(async move { admin.run(&["dbVerify", DATABASE]).await });
+        eventually("a saved position", SETTLE, || async {
+            ensure!(saves(&grid) > saved_before, "none is saved");
+            Ok(())
+        })
+        .await;
+        grid.kill(victim);
+        assert_ne!(interrupted.await.unwrap().code, 0);
+        grid.restart(victim);
+        grid.settled().await;
+
+        let resumed = grid.admin().must(&format!("--json dbVerify {DATABASE} -resume")).await;
+        let resumed: DbVerifyReply = serde_json::from_str(&resumed).unwrap();
+        let (skipped, hash) = (resumed.replica_sets[0].resumed_rows, &resumed.replica_sets[0].elements[0].hash);
+        assert!(resumed.identical && (1..ROWS / 2).contains(&skipped), "{resumed:?}");
+        let whole = grid.admin().verify(DATABASE).await.unwrap();
+        assert!(whole.identical && whole.replica_sets[0].resumed_rows == 0, "{whole:?}");
+        assert_ne!(whole.replica_sets[0].elements[0].hash, *hash, "the resumed run has hashed all rows");
+    }
+    grid.finish().await;
+}
