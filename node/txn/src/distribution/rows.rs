@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join;
 use quorate_platform::{Pause, RetryPolicy, retry};
 
 use super::mover::{Mover, StoredCatalog};
-use super::scan::{KeyRange, RowScanner};
+use super::scan::{KeyRange, PAGE_ROWS, RowScanner};
 use super::steps::{Limit, StepResult, Work};
 use super::{Extent, Phase, Schema, SlotOf};
 use crate::coordinator::{Options, RetryCause, Transaction, TxnError};
@@ -21,6 +22,13 @@ use crate::protocol::SetId;
 /// The first and the longest pause after a conflict.
 const BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+/// A purge waits for one fsync per transaction, which is slow while its deletions are being compacted. Unless the move
+/// is throttled, a transaction therefore takes the moved rows of several pages. Their set commits nothing else while it
+/// applies them, so these limits apply. The bytes are those of the rows, since applying copies them to the history.
+const PURGE_KEYS_MAX: usize = 4096;
+const PURGE_BYTES: usize = 1 << 20;
+const PURGE_PAGES_MAX: usize = 16;
 
 /// Transaction options that make the mover the victim of every deadlock.
 pub(super) fn background_options() -> Options {
@@ -118,23 +126,47 @@ impl Mover<'_> {
         limit: Limit,
     ) -> Result<StepResult, TxnError> {
         let (mut scanner, mut result) = (RowScanner::new(self, set, range), StepResult::default());
-        while !limit.is_reached(&result)
-            && let Some(page) = scanner.next().await?
-        {
-            let mut moved_rows = Vec::new();
-            result.scanned += page.rows.len() as u64;
-            for (key, value) in page.rows {
-                if stored.map.owner(slot_of(&key, &value)?) != set {
-                    moved_rows.push(key);
+        let is_moved = |key: &Bytes, value: &Bytes| Ok(stored.map.owner(slot_of(key, value)?) != set);
+        let mut collected = self.collect_moved(&mut scanner, &is_moved, limit, &mut result).await?;
+        while let Some(keys) = collected {
+            let delete = async {
+                if !keys.is_empty() {
+                    with_retries(self.schema, || self.delete(stored, set, &keys)).await?;
                 }
-            }
-            if !moved_rows.is_empty() {
-                with_retries(self.schema, || self.delete(stored, set, &moved_rows)).await?;
-            }
-            result.rows += moved_rows.len() as u64;
-            self.observer.throttle(moved_rows.len() as u64, 0).await;
+                self.observer.throttle(keys.len() as u64, 0).await;
+                Ok(())
+            };
+            ((), collected) = try_join(delete, self.collect_moved(&mut scanner, &is_moved, limit, &mut result)).await?;
         }
         Ok(result.ended_at(scanner.position(), range))
+    }
+
+    /// The keys that one transaction is to delete, which may be none. `None` at the end of the scan or at the limit.
+    async fn collect_moved(
+        &self,
+        scanner: &mut RowScanner<'_>,
+        is_moved: &(impl Fn(&Bytes, &Bytes) -> Result<bool, TxnError> + Sync),
+        limit: Limit,
+        result: &mut StepResult,
+    ) -> Result<Option<Vec<Bytes>>, TxnError> {
+        let pages_max = if self.observer.is_throttling() { 1 } else { PURGE_PAGES_MAX };
+        let (mut keys, mut bytes, mut pages) = (Vec::new(), 0, 0);
+        while pages < pages_max
+            && keys.len() + PAGE_ROWS as usize <= PURGE_KEYS_MAX
+            && bytes < PURGE_BYTES
+            && !limit.is_reached(result)
+            && let Some(page) = scanner.next().await?
+        {
+            (result.scanned, pages) = (result.scanned + page.rows.len() as u64, pages + 1);
+            for (key, value) in page.rows {
+                if is_moved(&key, &value)? {
+                    bytes += key.len() + value.len();
+                    keys.push(key);
+                }
+            }
+        }
+        result.rows += keys.len() as u64;
+        Ok((pages > 0).then_some(keys))
     }
 
     async fn delete(&self, stored: &StoredCatalog, set: SetId, keys: &[Bytes]) -> Result<(), TxnError> {

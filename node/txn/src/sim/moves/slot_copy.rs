@@ -129,6 +129,47 @@ fn a_large_extent_is_copied_and_purged_in_steps_although_responses_are_lost() {
     });
 }
 
+/// Records the number of rows in each transaction of a purge.
+struct PurgeCounter {
+    is_throttling: bool,
+    is_purging: Mutex<bool>,
+    batches: Mutex<Vec<u64>>,
+}
+
+#[async_trait]
+impl MoveObserver for PurgeCounter {
+    fn enter_phase(&self, phase: Phase) {
+        *self.is_purging.lock() = phase == Phase::Purging;
+    }
+
+    async fn throttle(&self, rows: u64, _: u64) {
+        self.batches.lock().extend((rows > 0 && *self.is_purging.lock()).then_some(rows));
+    }
+
+    fn is_throttling(&self) -> bool {
+        self.is_throttling
+    }
+}
+
+#[test]
+fn a_purge_deletes_several_pages_at_once_unless_it_is_throttled() {
+    for (is_throttling, batches) in [(false, &[4096, 904][..]), (true, &[1024, 1024, 1024, 1024, 904])] {
+        runtime().block_on(async {
+            let (manager, spare) = start(&SimFaults::default()).await;
+            let mut slots = [owners(&manager)[0]; SLOTS];
+            assert!(reach(&manager, &manager, 2, &slots).await);
+            let row = |row: u16| (Bytes::from([&key_of(0)[..], &row.to_be_bytes()].concat()), Some(Bytes::from("v")));
+            write(&manager, slots[0], (0..5000).map(row)).await;
+            slots[0] = spare;
+            let counter = PurgeCounter { is_throttling, is_purging: Mutex::default(), batches: Mutex::default() };
+            assert!(reach(&manager, &counter, 3, &slots).await);
+            assert_eq!(*counter.batches.lock(), batches);
+            assert_eq!((rows_in(&manager, slots[1]).await.len(), rows_in(&manager, spare).await.len()), (0, 5000));
+            manager.0.drivers.lock().abort_all();
+        });
+    }
+}
+
 /// Returns the rows that a target has after an outdated mover has sent it a row that was deleted meanwhile.
 async fn rows_after_an_outdated_backfill(faults: &SimFaults) -> usize {
     let (manager, spare) = start(faults).await;
