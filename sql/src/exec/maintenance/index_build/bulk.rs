@@ -40,6 +40,8 @@ const IDLE_CHUNKS: usize = 4;
 
 /// A build of fewer rows is not divided among the replica sets.
 const DIVIDED_ROWS_MIN: usize = 16_384;
+/// Those rows are counted with this limit on each page, which keeps the scan from reading ahead in all sets.
+const COUNTED_PAGE_ROWS: u64 = 4096;
 
 /// The rows of one replica set.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -115,11 +117,15 @@ impl Build {
             return Ok(None);
         };
         // The scan also finds out whether the layout is outdated.
-        let (mut pages, mut rows) = (Scan::of_all(&table, table.storage_id).pages(), 0);
-        while rows < DIVIDED_ROWS_MIN
-            && let Some(page) = pages.next(&mut *transaction).await?
-        {
-            rows += page.len();
+        let scan = Scan { limit: Some(COUNTED_PAGE_ROWS), ..Scan::of_all(&table, table.storage_id) };
+        let (mut from, mut rows) = (None, 0);
+        loop {
+            let page = transaction.scan(&scan, from).await?;
+            (from, rows) = (page.next, rows + page.rows.len());
+            if from.is_none() || rows >= DIVIDED_ROWS_MIN {
+                break;
+            }
+            yield_now().await;
         }
         let sources = if let Placement::Slot(home) = source { vec![home] } else { layout.slots.clone() };
         Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, sources, crosses_sets: !is_local }))
