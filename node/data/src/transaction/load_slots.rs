@@ -9,6 +9,9 @@ use quorate_txn::coordinator::RunPrefix;
 
 /// A transaction is a load once it has written this many bytes, to any table.
 const LOAD_BYTES_MIN: u64 = 4 << 20;
+/// From this many bytes on, its new rows are reported as runs even before it is a load, so that their first batches do
+/// not become files across all slots.
+const REPORTED_BYTES_MIN: u64 = 128 << 10;
 /// A run is this many times smaller than the load before it, within the bounds below.
 const RUNS_PER_LOAD: u64 = 64;
 const RUN_BYTES_MIN: u64 = 64 << 10;
@@ -23,21 +26,21 @@ type Serial = [u8; 14];
 pub(super) struct LoadSlots {
     bytes: u64,
     run: Option<Run>,
+    /// The ids that the transaction has been given and has not written yet.
+    unwritten: Option<std::ops::RangeInclusive<Serial>>,
 }
 
 struct Run {
     slot: u16,
     /// The value of [`LoadSlots::bytes`] at which the next run begins.
     end: u64,
-    /// The ids that the load has been given and has not written yet.
-    unwritten: std::ops::RangeInclusive<Serial>,
 }
 
 impl LoadSlots {
-    /// Counts a write. Returns the prefix of its run, if it is a new row of the load.
+    /// Counts a write. Returns the prefix of its run, if it is a new row with a hidden id.
     pub(super) fn note_write(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<RunPrefix> {
         self.bytes += (key.len() + value.map_or(0, <[u8]>::len)) as u64;
-        let (unwritten, (prefix, serial)) = (&mut self.run.as_mut()?.unwritten, key.split_first_chunk()?);
+        let (unwritten, (prefix, serial)) = (self.unwritten.as_mut()?, key.split_first_chunk()?);
         let serial = Serial::try_from(serial).ok().filter(|serial| unwritten.contains(serial))?;
         *unwritten = serial..=*unwritten.end();
         Some(*prefix)
@@ -46,15 +49,17 @@ impl LoadSlots {
     /// The slot for the row with this id, if the transaction is a load. `first` chooses that of the first run.
     pub(super) fn slot(&mut self, id: &[u8; 16], first: impl FnOnce() -> u16) -> Option<u16> {
         let [_, _, serial @ ..] = *id;
+        if self.bytes >= REPORTED_BYTES_MIN {
+            self.unwritten = Some(self.unwritten.as_ref().map_or(serial, |ids| *ids.start())..=serial);
+        }
         if self.bytes < LOAD_BYTES_MIN {
             return None;
         }
         let end = self.bytes + (self.bytes / RUNS_PER_LOAD).clamp(RUN_BYTES_MIN, RUN_BYTES_MAX);
-        let run = self.run.get_or_insert_with(|| Run { slot: first() % SLOTS, end, unwritten: serial..=serial });
+        let run = self.run.get_or_insert_with(|| Run { slot: first() % SLOTS, end });
         if self.bytes >= run.end {
             (run.slot, run.end) = ((run.slot + STRIDE) % SLOTS, end);
         }
-        run.unwritten = *run.unwritten.start()..=serial;
         Some(run.slot)
     }
 }
@@ -94,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_row_that_is_written_again_is_no_part_of_a_run() {
-        let mut slots = LoadSlots { bytes: LOAD_BYTES_MIN, run: None };
+        let mut slots = LoadSlots { bytes: LOAD_BYTES_MIN, ..LoadSlots::default() };
         let keys = [5, 6, 7].map(|number| next_key(&mut slots, number).unwrap());
         let is_new = [0, 1, 0, 2, 1].map(|row| slots.note_write(&keys[row], Some(&ROW)).is_some());
         assert_eq!(is_new, [true, true, false, true, false]);

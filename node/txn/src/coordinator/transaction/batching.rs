@@ -4,6 +4,9 @@
 //! transaction has already staged in their table form large batches instead, which the leader can ingest as sorted
 //! files (rule 34, ingested files). So do *runs*: new rows that the caller knows to be adjacent. The leader decides
 //! that by itself, so a wrong guess here costs only time.
+//!
+//! The other rows of a table with runs must not become a file. It would span the later runs, which would then land in
+//! level 0, and have the store rewrite the table for every few of them.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +19,12 @@ pub type RunPrefix = [u8; 6];
 
 fn run_prefix(write: &Write) -> Option<&RunPrefix> {
     write.key.first_chunk()
+}
+
+/// Whether the table of a write has runs.
+fn has_runs(write: &Write, runs: &BTreeSet<RunPrefix>) -> bool {
+    run_prefix(write)
+        .is_some_and(|&[a, b, c, d, ..]| runs.range([a, b, c, d, 0, 0]..=[a, b, c, d, 255, 255]).next().is_some())
 }
 
 pub(super) fn size(write: &Write) -> usize {
@@ -59,7 +68,8 @@ pub(super) fn take_file_batches(
     };
     let (mut groups, mut start) = (Vec::new(), 0);
     for table in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
-        if table.iter().all(|write| write.insert)
+        if !has_runs(&table[0], runs)
+            && table.iter().all(|write| write.insert)
             && fills_file(table)
             && !staged.is_some_and(|staged| staged.overlaps_keys(&table[0].key, &table[table.len() - 1].key))
         {
@@ -88,8 +98,12 @@ pub(super) fn take_file_batches(
 }
 
 /// Splits ascending writes into ordinary batches, which take about `limit` bytes in a write buffer.
-pub(super) fn ordinary_batches(writes: Vec<Write>, limit: usize) -> Vec<Vec<Write>> {
-    split(writes, limit, OVERHEAD)
+pub(super) fn ordinary_batches(writes: Vec<Write>, limit: usize, runs: &BTreeSet<RunPrefix>) -> Vec<Vec<Write>> {
+    let keep_below_file = |batch: Vec<Write>| {
+        let mut tables = batch.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key));
+        if tables.any(|table| has_runs(&table[0], runs)) { split(batch, FILE_BYTES_MIN - 1, 0) } else { vec![batch] }
+    };
+    split(writes, limit, OVERHEAD).into_iter().flat_map(keep_below_file).collect()
 }
 
 #[cfg(test)]
@@ -116,7 +130,7 @@ mod tests {
             Vec::from_iter(take_file_batches(&mut many, None, &BTreeSet::new()).iter().map(Vec::len)),
             [20_000; 2]
         );
-        let batches = ordinary_batches(writes, 100 * (1024 + OVERHEAD));
+        let batches = ordinary_batches(writes, 100 * (1024 + OVERHEAD), &BTreeSet::new());
         assert!(batches.len() == 23 && batches.concat() == ordinary);
     }
 
@@ -129,5 +143,13 @@ mod tests {
         let mut writes = [in_slot(1, 300), in_slot(2, 100), in_slot(3, 300), in_slot(4, 400)].concat();
         assert_eq!(take_file_batches(&mut writes, Some(&staged), &runs), [in_slot(4, 400), in_slot(1, 300)]);
         assert_eq!(writes, [in_slot(2, 100), in_slot(3, 300)].concat());
+    }
+
+    #[test]
+    fn short_runs_make_no_file_together() {
+        let mut writes = Vec::from_iter((0..6).flat_map(|slot| rows(1, slot << 16..(slot << 16) + 100, true)));
+        let runs = BTreeSet::from([[0, 0, 1, 1, 0, 5]]);
+        assert!(take_file_batches(&mut writes, None, &runs).is_empty());
+        assert_eq!(Vec::from_iter(ordinary_batches(writes, 1 << 20, &runs).iter().map(Vec::len)), [255, 255, 90]);
     }
 }

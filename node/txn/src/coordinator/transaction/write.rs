@@ -220,7 +220,7 @@ impl TxnPart {
         let mut batches =
             if sends_files { take_file_batches(&mut writes, self.staged_keys.as_ref(), &runs) } else { Vec::new() };
         let has_files = !batches.is_empty();
-        batches.extend(ordinary_batches(writes, batch_bytes));
+        batches.extend(ordinary_batches(writes, batch_bytes, &runs));
         self.staged += batches.len() as u32;
         for batch in &batches {
             self.staged_keys.get_or_insert_default().add(batch);
