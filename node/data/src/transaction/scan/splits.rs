@@ -4,7 +4,7 @@
 //! skewed, so the current part is divided again when the later ones have been read. The bounds only guide the
 //! read-ahead: the scan still returns every part, in key order.
 
-use std::ops::Range;
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -104,6 +104,7 @@ fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> V
     if !(first < position && position < last) {
         return Vec::new();
     }
+    let bounds = (Bound::Excluded(position), Bound::Excluded(last));
     let prefix = &first[..first.iter().zip(last).take_while(|(one, other)| one == other).count()];
     let rests = [first, position, last].map(|key| &key[prefix.len()..]);
     let digits = |rest: &[u8]| u128::from_be_bytes(std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0)));
@@ -113,11 +114,16 @@ fn interpolate(first: &[u8], position: &[u8], last: &[u8], parts_max: u128) -> V
     };
     let (done, left) = (position.saturating_sub(first), last.saturating_sub(position));
     let parts = (left / done.max(1) / PART_PAGES_MIN).min(parts_max);
-    (1..parts).map(|part| [prefix, &bytes(position + left / parts * part)].concat().into()).collect()
+    let points = (1..parts).map(|part| Bytes::from([prefix, &bytes(position + left / parts * part)].concat()));
+    // Bytes that only look like an integer give points anywhere, and one behind the position would repeat rows.
+    points.filter(|point| RangeBounds::<[u8]>::contains(&bounds, &point[..])).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
     use super::*;
 
     #[test]
@@ -132,6 +138,24 @@ mod tests {
         for (position, last) in [(4000, 20_000), (4000, 4000), (4000, 3000), (0, 9000)] {
             assert_eq!(points(position, last), [0; 0]);
         }
+    }
+
+    #[test]
+    fn the_points_of_any_keys_ascend_between_the_position_and_the_last_key() {
+        assert_eq!(interpolate(&[0x81, 0xF0], &[0x82, 0, 0x10], &[0x82, 1, 0], 3), [""; 0]);
+        let (mut rng, mut divided) = (StdRng::seed_from_u64(1), 0);
+        for _ in 0..50_000 {
+            let mut keys: [Vec<u8>; 3] = std::array::from_fn(|_| {
+                let length = rng.random_range(1..5);
+                (0..length).map(|_| [0, 1, 0x10, 0x80, 0x81, 0x82, 0x83, 0xF0][rng.random_range(0..8)]).collect()
+            });
+            keys.sort();
+            let points = interpolate(&keys[0], &keys[1], &keys[2], 8);
+            let all = [&keys[1][..]].into_iter().chain(points.iter().map(|point| &point[..])).chain([&keys[2][..]]);
+            assert!(points.is_empty() || all.is_sorted_by(|a, b| a < b), "{keys:?}: {points:?}");
+            divided += usize::from(!points.is_empty());
+        }
+        assert!(divided > 1000, "{divided}");
     }
 
     #[test]
