@@ -130,19 +130,39 @@ struct HashJob {
     nonce: u64,
 }
 
+fn is_complete(set: &SetHashes) -> bool {
+    set.message.is_empty() && set.hashes.values().all(Result::is_ok)
+}
+
 impl Hashing {
+    async fn hash_sets(
+        &self,
+        router: &Arc<Router>,
+        model: &Model,
+        sets: &[ReplicaSet],
+        request: &pb::DbVerifyRequest,
+    ) -> Vec<SetHashes> {
+        let hash = async |set| {
+            let resumption = match model.level >= Feature::ResumedVerification.level() {
+                true => Some(Resumption::begin(&self.running, model, (self.database, set), request).await),
+                false => None,
+            };
+            (self.hash_set(router, model, set, resumption.as_ref()).await, resumption)
+        };
+        let (hashes, resumptions): (Vec<_>, Vec<_>) = join_all(sets.iter().map(hash)).await.into_iter().unzip();
+        if hashes.iter().all(is_complete) {
+            join_all(resumptions.iter().flatten().map(Resumption::finish)).await;
+        }
+        hashes
+    }
+
     async fn hash_set(
         &self,
         router: &Arc<Router>,
         model: &Model,
         set: &ReplicaSet,
-        request: &pb::DbVerifyRequest,
+        resumption: Option<&Resumption<'_>>,
     ) -> SetHashes {
-        let resumption = match model.level >= Feature::ResumedVerification.level() {
-            true => Some(Resumption::begin(&self.running, model, (self.database, set), request).await),
-            false => None,
-        };
-        let resumption = resumption.as_ref();
         let begin_attempt = |nonce| async move {
             // The mark of a failed attempt may be in the log.
             self.cancel(|job| job.set == set.id);
@@ -162,7 +182,7 @@ impl Hashing {
             }
             Err(message) => SetHashes { set: set.id, index: 0, hashes: BTreeMap::new(), message, resumed_rows: 0 },
         };
-        if hashes.message.is_empty() && hashes.hashes.values().all(Result::is_ok) {
+        if is_complete(&hashes) {
             self.jobs.lock().retain(|job| job.set != set.id);
         }
         self.cancel(|job| job.set == set.id);
@@ -212,7 +232,7 @@ pub(crate) async fn verify(
     let hashing = Hashing { running: running.clone(), database: database.number, jobs: Mutex::default() };
     tokio::select! {
         biased;
-        hashes = join_all(database.sets.iter().map(|set| hashing.hash_set(router, model, set, request))) => hashes,
+        hashes = hashing.hash_sets(router, model, &database.sets, request) => hashes,
         never = hashing.report_forever(report) => never,
     }
 }

@@ -50,7 +50,9 @@ async fn a_verification_resumes_after_the_death_of_any_instance() {
         let resumed: DbVerifyReply = serde_json::from_str(&resumed).unwrap();
         let (skipped, hash) = (resumed.replica_sets[0].resumed_rows, &resumed.replica_sets[0].elements[0].hash);
         assert!(resumed.identical && (1..ROWS / 2).contains(&skipped), "{resumed:?}");
-        let whole = grid.admin().verify(DATABASE).await.unwrap();
+        // A finished run leaves nothing to resume.
+        let whole = grid.admin().must(&format!("--json dbVerify {DATABASE} -resume")).await;
+        let whole: DbVerifyReply = serde_json::from_str(&whole).unwrap();
         assert!(whole.identical && whole.replica_sets[0].resumed_rows == 0, "{whole:?}");
         assert_ne!(whole.replica_sets[0].elements[0].hash, *hash, "the resumed run has hashed all rows");
     }

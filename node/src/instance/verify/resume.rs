@@ -125,6 +125,11 @@ impl<'a> Resumption<'a> {
         SetHashes { resumed_rows: self.first.rows, ..hashes }
     }
 
+    /// Forgets the position once all sets are compared. A later `-resume` would otherwise skip nearly all rows.
+    pub(super) async fn finish(&self) {
+        self.ask_all::<()>(0, &Request::Save(Position { start: Bytes::new(), rows: 0, ..self.first.clone() })).await;
+    }
+
     async fn save_forever(&self, nonce: u64, compared: &mut usize) -> ! {
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
