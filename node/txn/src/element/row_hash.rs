@@ -214,7 +214,7 @@ impl ReplicaSet {
                     if let Some(prefix) = hasher.add(key, head.commit, value) {
                         hashes.lock().entry(nonce).and_modify(|job| job.prefixes.push(prefix));
                         while hasher.bytes >= 1 << 20 && failpoint::should_pause("element.hashing") && !is_obsolete() {
-                            std::thread::sleep(Duration::from_millis(10));
+                            quorate_platform::block_for(Duration::from_millis(10));
                         }
                     }
                 }
