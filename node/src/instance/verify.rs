@@ -44,7 +44,7 @@ const ASKS_FRACTION: u8 = 3;
 /// A last byte with which a verification that has ended tells an element to stop hashing.
 const CANCELS: u8 = 4;
 
-/// A byte after which a [`resume::Request`] follows.
+/// A byte after which a request of [`resume`] follows.
 const RESUMES: u8 = 5;
 
 /// How often a verification asks the elements how far they are.
