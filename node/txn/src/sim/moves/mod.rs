@@ -429,14 +429,14 @@ fn a_filling_set_without_slots_is_removed_after_all_owners_are_lost() {
         // prepared under earlier leaders. That wait matters only to explicit locks.
         let mut faults = SimFaults::default();
         faults.element.ignore_lost_locks = true;
-        let grid = Grid::new(531, &faults, None);
+        let grid = Grid::new(254, &faults, None);
         let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
         grid.drivers.lock().abort_all();
         let event_log = grid.model.lock().event_log.clone();
         assert_eq!(result, Ok(()), "{event_log:#?}\n{}", grid.world.failure_report());
 
         let steps: Vec<_> = event_log.iter().filter_map(|line| line.split(": ").nth(1)).collect();
-        let expected = ["resize", "lose 1 to Some(4), revived", "lose 2 to Some(5), revived", "reached"];
+        let expected = ["resize", "lose 2 to Some(4), revived", "lose 1 to Some(5), revived", "reached"];
         assert_eq!(steps, expected, "this seed no longer shows the case: find another");
     });
 }
