@@ -266,14 +266,17 @@ impl SimRouter {
             delays_outcomes: false,
         }
     }
+
+    fn current_vote(&self, id: SetId) -> Option<SenderVote> {
+        let set = self.network.set(id)?;
+        Some(set.sender_vote(self.local_replica? % set.replicas()))
+    }
 }
 
 #[async_trait]
 impl SetRouter for SimRouter {
     fn sender_vote(&self, id: SetId) -> Option<SenderVote> {
-        let set = self.network.set(id)?;
-        let now = set.sender_vote(self.local_replica? % set.replicas());
-        self.stale_votes.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
+        self.stale_votes.as_ref().map_or_else(|| self.current_vote(id), |early| early.lock().get(&id).copied())
     }
 
     fn leader_instance(&self, _: SetId) -> Option<u32> {
@@ -288,6 +291,9 @@ impl SetRouter for SimRouter {
 
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let net = &self.network;
+        if let Some(early) = self.stale_votes.as_ref().filter(|_| request.operation.needs_quorum_check()) {
+            early.lock().extend(self.current_vote(set).map(|vote| (set, vote)));
+        }
         if any_ended(&self.set_replacements(), &[set]) {
             return Err(CallError::Unavailable(set));
         }
