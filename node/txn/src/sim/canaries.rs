@@ -201,7 +201,6 @@ fn canaries() -> Vec<Canary> {
             &[Mutexes, Deposed, Slow],
             element(|f| f.ignore_lost_locks = true),
         ),
-        canary("35: a logged version is the newest", 1, &[Slow, Locks], element(|f| f.log_outdated_versions = true)),
         canary("13: deadlocks are found", 378, &[IsolationLevels], coordinator(|f| f.ignore_deadlocks = true)),
         canary("reads are validated", 5, &[], element(|f| f.skip_read_validation = true)),
         canary("reads are locked while prepared", 1, &[Slow], element(|f| f.skip_read_locks = true)),
@@ -225,13 +224,15 @@ impl Canary {
     }
 }
 
-/// Each canary tries its known seed first. Any code change can shift the seeds, so it then tries up to 3,000 others.
+/// Each canary tries its known seed first. Any code change can shift the seeds, so it then tries up to 3,000 others,
+/// or `QUORATE_RUNS`.
 #[test]
 fn every_disabled_rule_is_detected() {
     let mut missed = Vec::new();
     let wanted = std::env::var("QUORATE_CANARY").unwrap_or_default();
+    let runs = std::env::var("QUORATE_RUNS").map_or(3000, |runs| runs.parse().expect("a number"));
     for canary in canaries().into_iter().filter(|canary| canary.rule.starts_with(&wanted)) {
-        let mut seeds = std::iter::once(canary.seed).chain(1..=3000);
+        let mut seeds = std::iter::once(canary.seed).chain(1..=runs);
         match seeds.find_map(|seed| Some((seed, canary.detects(seed, canary.features)?))) {
             Some((seed, why)) => println!("{}: seed {seed}: {why}", canary.rule),
             None => missed.push(canary.rule),

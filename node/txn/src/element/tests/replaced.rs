@@ -7,10 +7,14 @@ use crate::apply::Applier;
 use crate::command::{Command, LoggedCommand};
 use crate::store::Store;
 use crate::store::kv::{Batch, Family};
+use crate::store::record::LoggedWrite;
 use crate::store::versions::{ReadAt, RowAt};
 
 async fn set_at(level: u32) -> TestSet {
-    let set = TestSet::new();
+    with_level(TestSet::new(), level).await
+}
+
+async fn with_level(set: TestSet, level: u32) -> TestSet {
     set.element.raise_level(level);
     set.advance(1);
     set.run_until_idle().await;
@@ -58,18 +62,27 @@ async fn versions_are_not_logged_while_older_binaries_may_apply_the_log() {
     assert_eq!(commits_with_versions(&set), [false]);
 }
 
+/// The simulation cannot commit between a leader's read and its validation, so this test is the rule's canary.
 #[tokio::test]
-async fn a_version_that_changes_while_the_commit_waits_is_not_logged() {
-    let set = set_at(Feature::ReplacedVersions.level()).await;
-    let first = set.put(1, "k", "first").await;
-    let writes = writes(&[("k", Some("third"))]);
-    let read = set.element.read_replaced_versions(&writes).unwrap().unwrap();
-    let is_logged = || set.element.versions_to_log(&mut set.element.state.lock(), &read, &writes).is_some();
-    set.put(2, "other", "v").await;
-    assert!(is_logged());
-    set.put(3, "k", "second").await;
-    assert!(!is_logged());
-    assert_eq!(set.get_at(first, "k").await, Ok(Some(b("first"))));
+async fn a_version_that_changes_after_it_was_read_is_not_logged_and_stays_readable() {
+    for is_rule_disabled in [false, true] {
+        let options = with_faults(|faults| faults.log_outdated_versions = is_rule_disabled);
+        let set = with_level(TestSet::with(1, &Arc::default(), options), Feature::ReplacedVersions.level()).await;
+        set.put(1, "k", "first").await;
+        let writes = writes(&[("k", Some("third"))]);
+        let read = set.element.read_replaced_versions(&writes).unwrap().unwrap();
+        let to_log = || set.element.versions_to_log(&mut set.element.state.lock(), &read, &writes);
+        set.put(2, "other", "v").await;
+        assert!(to_log().is_some());
+        let second = set.put(3, "k", "second").await;
+
+        let logged = vec![LoggedWrite { key: b("k"), value: Some(b("third")) }];
+        let command = Command::Commit { txn: id(4), writes: logged, replaced: to_log() };
+        drop(set.element.lock_leader().unwrap().propose_now(set.element.log().unwrap(), &set.element.clock, command));
+        set.apply_proposals().await;
+        assert_eq!(set.get("k").await, Some(b("third")));
+        assert_eq!(set.get_at(second, "k").await, Ok(Some(b(if is_rule_disabled { "first" } else { "second" }))));
+    }
 }
 
 #[tokio::test]
