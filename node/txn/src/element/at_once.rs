@@ -1,6 +1,6 @@
 //! The first attempt at the most common requests: a new snapshot, and an exclusive lock on a few keys.
 //!
-//! It is a plain function, which a gateway on the leader's instance calls directly. It succeeds only if the general
+//! A gateway on the leader's instance calls this fast path directly, without a message. It succeeds only if the general
 //! path would find nothing to wait for and nothing to refuse, and then gives the same reply. Otherwise it grants no
 //! lock, and the general path takes over. Its conditions are deliberately coarse, so that it needs none of the rules
 //! for conflicts.

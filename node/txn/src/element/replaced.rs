@@ -1,6 +1,6 @@
 //! Reads the versions that a commit replaces, for the leader to log with it (rule 35, replaced versions).
 //!
-//! They are read without the mutex, and logged only if none of the keys was committed since, or may be staged.
+//! The versions are read without the mutex, and logged only if no key was committed since or lies among staged writes.
 //! Validation refuses a write while another write to its key is prepared or in flight, so the versions are still the
 //! newest when the commit is applied.
 

@@ -50,7 +50,7 @@ pub struct HashPrefix {
     hash: u64,
 }
 
-/// What verifications have told an element. None of it is durable.
+/// An element's early hash requests and saved position for `dbVerify`. Both are kept in memory only.
 #[derive(Default)]
 pub(super) struct HashRequests {
     /// The nonces of `Checkpoint` commands that have not been applied yet, each with the key at which its hash is to

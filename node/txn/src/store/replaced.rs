@@ -26,7 +26,7 @@ const DIFFERENCE_BYTES_MAX: usize = 512;
 const VALUE_BYTES_MAX: usize = 8 << 10;
 const WRITES_MAX: usize = 256;
 
-/// What a write replaces.
+/// The newest version of a key before a write, as far as the leader logged it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replaced<'a> {
     Unknown,

@@ -40,7 +40,7 @@ const IDLE_CHUNKS: usize = 4;
 
 /// A build of fewer rows is not divided among the replica sets.
 const DIVIDED_ROWS_MIN: usize = 16_384;
-/// Those rows are counted with this limit on each page, which keeps the scan from reading ahead in all sets.
+/// The page size of the scan that counts up to [`DIVIDED_ROWS_MIN`] rows. A limit prevents read-ahead in all sets.
 const COUNTED_PAGE_ROWS: u64 = 4096;
 
 /// The rows of one replica set.
