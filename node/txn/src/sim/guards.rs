@@ -7,11 +7,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use super::history::Key;
 use super::log::SimSet;
 use super::workload::{Session, locate};
 use super::world::{Feature, KEYS_PER_SET, World, writer_of};
-use crate::coordinator::{LockParams, LockResult, Options, TxnError};
+use crate::coordinator::{KeyCheck, LockParams, LockResult, Options, TxnError};
 use crate::protocol::LockMode;
 
 const PARENT: Key = 1;
@@ -29,6 +31,7 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
     let ended = match world.rng.below(3) {
         0 => change_parent(&mut session).await,
         1 => change_child(&mut session).await,
+        _ if world.has(Feature::FastPaths) && world.rng.chance(70) => insert_child(&mut session).await,
         _ => share_parent(&mut session).await,
     };
     session.end(ended).await;
@@ -70,6 +73,24 @@ async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
     lock_parent(session, LockMode::KeyShare).await?;
     pause(session).await;
     // The locked parent is not in the read set, so the snapshot can advance even if the parent has changed.
+    session.txn.advance_to_latest(locate(OTHER).0).await?;
+    session.write(OTHER, false).await
+}
+
+/// Like `share_parent`, but the parent's check travels with the lock on a new key in the same set.
+async fn insert_child(session: &mut Session) -> Result<(), TxnError> {
+    let (set, parent) = locate(PARENT);
+    let check = KeyCheck { set, rows: vec![parent.clone()], reads: vec![parent] };
+    // Few keys, so that some requests wait for their lock and leave the check out.
+    let new_key = Bytes::from(vec![b'n', session.world.rng.below(3) as u8]);
+    session.txn.announce_checks(vec![check.clone()]);
+    session.txn.lock_get(set, &[new_key]).await?;
+    if session.world.rng.chance(20) {
+        session.txn.release_checks_ahead().await?;
+    }
+    let rows = session.txn.check_keys(&[check]).await?;
+    session.record_read(PARENT, writer_of(rows[0][0].as_ref()));
+    pause(session).await;
     session.txn.advance_to_latest(locate(OTHER).0).await?;
     session.write(OTHER, false).await
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use tokio::sync::Semaphore;
@@ -242,6 +243,7 @@ pub(crate) struct SimRouter {
     /// An injected fault: a follower serves reads before it has applied the leader's log index.
     pub(crate) skip_index_wait: bool,
     pub(crate) false_leases: bool,
+    pub(crate) calls_local_leader: bool,
     /// An injected fault: each request carries the sender's vote (rule 7, ReadIndex) as it was at the previous request.
     pub(crate) stale_votes: Option<Mutex<BTreeMap<SetId, SenderVote>>>,
     /// The number of set replacements that this router knows from the start, and the delay before it learns of later
@@ -261,6 +263,7 @@ impl SimRouter {
             local_replica: None,
             skip_index_wait: false,
             false_leases: false,
+            calls_local_leader: false,
             stale_votes: None,
             replacement_lag,
             delays_outcomes: false,
@@ -360,13 +363,15 @@ impl SetRouter for SimRouter {
         let set = self.network.set(set)?;
         let process = set.process(self.local_replica? % set.replicas());
         let committed = if self.false_leases { 0 } else { set.committed() };
-        Some(Arc::new(SimLocalElement { process, skip_index_wait: self.skip_index_wait, committed }))
+        let (skip_index_wait, serves_calls) = (self.skip_index_wait, self.calls_local_leader);
+        Some(Arc::new(SimLocalElement { process, skip_index_wait, serves_calls, committed }))
     }
 }
 
 struct SimLocalElement {
     process: Process,
     skip_index_wait: bool,
+    serves_calls: bool,
     /// The commit index that this element would have applied if it held a valid read lease.
     committed: LogIndex,
 }
@@ -383,6 +388,14 @@ impl LocalReads for SimLocalElement {
 
     fn is_current(&self) -> bool {
         self.process.element.applied() >= self.committed
+    }
+
+    fn serve_at_once(&self, request: &Request) -> Option<Response> {
+        let serving =
+            self.serves_calls.then(|| self.process.run(async { self.process.element.serve_at_once(request) }));
+        let response = serving?.now_or_never()???;
+        super::trace(|| format!("  = plain call {:?}: {:?}", request.operation, response.result));
+        Some(response)
     }
 
     async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {

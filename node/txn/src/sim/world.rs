@@ -79,6 +79,9 @@ pub(crate) enum Feature {
     Mutexes,
     /// Leaders drop a gateway's locks between its heartbeats, as if it had stalled. Enabled for every 16th seed.
     SilentGateways,
+    /// Gateways call a leader on their own instance directly, and inserts carry their foreign key checks. Enabled for
+    /// every fifth seed.
+    FastPaths,
 }
 
 impl Feature {
@@ -251,7 +254,12 @@ impl World {
         let rng = Arc::new(Rng::new(seed));
         // `Feature::Guards` is enabled rarely, because its workload replaces all other workloads.
         let chance = |feature| if feature == Feature::Guards { 15 } else { 40 };
-        let periodic = [(Feature::PartialSnapshots, 2, 1), (Feature::Mutexes, 8, 4), (Feature::SilentGateways, 16, 4)];
+        let periodic = [
+            (Feature::PartialSnapshots, 2, 1),
+            (Feature::Mutexes, 8, 4),
+            (Feature::SilentGateways, 16, 4),
+            (Feature::FastPaths, 5, 1),
+        ];
         let periodic = periodic.into_iter().filter_map(|(feature, every, n)| (seed % every == n).then_some(feature));
         let drawn = |rng: &Rng| {
             Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(periodic).collect()
@@ -378,6 +386,7 @@ impl World {
             delays_outcomes: index < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
             skip_index_wait: self.faults.skip_index_wait,
             false_leases: self.faults.false_leases,
+            calls_local_leader: self.has(Feature::FastPaths),
             stale_votes: self.faults.stale_votes.then(Mutex::default),
             ..SimRouter::new(&self.network)
         };
