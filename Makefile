@@ -146,6 +146,12 @@ torture: build
 		"$(BIN)/quorate-torture" run --placement "$$placement" --time $(TIME) --out "$$out" $(ARGS); \
 		rm -r "$$out"; \
 	done
+	@for model in read-committed repeatable-read; do \
+		out=$$(mktemp -d); \
+		"$(BIN)/quorate-torture" run --model "$$model" --leader-lease --faults clock+partition,clock,freeze,kill,drain \
+			--time $(TIME) --out "$$out" $(ARGS); \
+		rm -r "$$out"; \
+	done
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
 RUNS ?= 40000

@@ -99,3 +99,20 @@ impl Group {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read_index::Voters;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lease_ages_while_the_machine_is_suspended_and_when_the_date_is_set_back() {
+        let (now, date, hour) = (Instant::now(), SystemTime::now(), Duration::from_secs(3600));
+        let voters = Arc::new(Voters { configs: Vec::new(), instances: Default::default() });
+        let lease = |date| ShortLease { term: 1, voters: Arc::clone(&voters), requested_at: (now, date) };
+        assert!(lease(date - hour).age() >= hour);
+        assert_eq!(lease(date + hour).age(), Duration::ZERO);
+        tokio::time::advance(DURATION).await;
+        assert_eq!(lease(date + hour).age(), DURATION);
+    }
+}

@@ -20,7 +20,7 @@ use super::store::entry_key;
 use super::writer::{Operation, Priority};
 use super::{GroupLog, LogOptions, LogStore};
 use crate::codec::{encode_entry, log_id};
-use crate::types::{Batch, GroupId, PROMISE_DURATION, RaftEntry, RaftVote, Types};
+use crate::types::{Batch, GroupId, PROMISE_DURATION, RaftEntry, RaftVote, SHORT_PROMISE, Types};
 
 const ONE: GroupId = GroupId { database: 1, set: 1 };
 
@@ -261,6 +261,17 @@ async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     let began = std::time::Instant::now();
     drop(open(&path));
     assert!(began.elapsed() >= PROMISE_DURATION && !path.join("PROMISES").exists());
+}
+
+#[tokio::test]
+async fn a_restarted_voter_keeps_a_short_promise_that_it_may_have_given() {
+    let (_directory, path) = temporary();
+    open(&path).group(ONE).unwrap().save_vote(&RaftVote::new(1, 7)).await.unwrap();
+    let restarted = tokio::time::Instant::now();
+    let mut log = open(&path).group(ONE).unwrap();
+    assert!(log.vote_promised_until() >= Some(restarted + SHORT_PROMISE));
+    log.save_vote(&RaftVote::new(2, 8)).await.unwrap();
+    assert!(restarted.elapsed() >= SHORT_PROMISE);
 }
 
 #[tokio::test]

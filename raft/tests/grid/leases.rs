@@ -127,6 +127,30 @@ fn a_short_lease_ends_when_the_voters_change() {
     });
 }
 
+#[test]
+fn a_thousand_reads_by_the_short_lease_send_under_a_hundred_requests() {
+    const SHORT_LEASE: u8 = 12;
+    simulate(async || {
+        let grid = Grid::with_sets(1).await;
+        let term = grid.move_leader(SET, 1).await;
+        let group = grid.group(1, SET);
+        until("the element has a lease", || group.leads_by_short_lease(term)).await;
+        let requests = || grid.links.values().map(|link| link.requests(SHORT_LEASE)).sum::<u64>();
+        let before = requests();
+        for _ in 0..1000 {
+            assert!(group.leads_by_short_lease(term));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert!((1..100).contains(&(requests() - before)), "{} requests", requests() - before);
+        // Without readers, the lease is not renewed.
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        let before = requests();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(requests(), before);
+        grid.stop().await;
+    });
+}
+
 async fn check_leaders_lease(grid: Grid, leads: fn(&Group, u64) -> bool) {
     for round in 0..4 {
         let (leader, term) = grid.leader(SET).await;

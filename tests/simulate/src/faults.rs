@@ -46,12 +46,15 @@ pub(crate) enum Fault {
     Split,
     BitRot,
     LogRot,
+    ClockStop,
 }
 
 impl Fault {
-    /// The faults of random plans. Bit rot needs constant scrubs, which a plan has only if it names that fault.
+    /// The faults of random plans. Bit rot needs constant scrubs, which a plan has only if it names that fault, and a
+    /// stopped clock makes leases give stale reads.
     pub(crate) fn random_choices() -> &'static [Fault] {
-        Fault::value_variants().strip_suffix(&[Fault::BitRot, Fault::LogRot]).expect("they are the last ones")
+        let named_only = [Fault::BitRot, Fault::LogRot, Fault::ClockStop];
+        Fault::value_variants().strip_suffix(&named_only).expect("they are the last ones")
     }
 
     /// Whether it damages files, which are then repaired without an operator.
@@ -176,6 +179,8 @@ impl Fault {
             }
             // Read leases tolerate 10 % between any two clocks.
             Fault::Drift => victim.change(|host| host.clock_rate = pick(&[960, 1040], rng)),
+            // A clock that crawls still lets the host finish work that waits for a short timer.
+            Fault::ClockStop => victim.change(|host| host.clock_rate = pick(&[0, 10], rng)),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{BoolishValueParser, PossibleValuesParser};
 use quorate_node::config::Config;
 use quorate_torture::check::Model;
 use quorate_torture::placement::Placement;
@@ -60,6 +60,9 @@ pub(crate) struct Overrides {
     /// Isolation level
     #[arg(long, value_name = "LEVEL")]
     model: Option<Model>,
+    /// The workloads' quorate.leader_lease
+    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    leader_lease: Option<bool>,
     /// Where the rows of the workloads' tables lie
     #[arg(long, value_name = "MODE")]
     placement: Option<Placement>,
@@ -106,6 +109,7 @@ pub(crate) struct Plan {
     pub workloads: Vec<&'static Kind>,
     pub clients: usize,
     pub model: Model,
+    pub leader_lease: bool,
     pub placement: Placement,
     pub episodes: Vec<Episode>,
     pub disaster: Disaster,
@@ -176,6 +180,7 @@ impl Plan {
                 .collect(),
             clients: overrides.clients.map_or(3, usize::from),
             model: overrides.model.unwrap_or(pick(Model::value_variants(), rng)),
+            leader_lease: overrides.leader_lease.unwrap_or(seed % 2 == 1),
             placement: overrides.placement.unwrap_or(pick(Placement::value_variants(), rng)),
             episodes: (0..episodes).map(|_| Episode::random(rng)).collect(),
             disaster: overrides.disaster.unwrap_or(pick(Disaster::random_choices(), rng)),
@@ -228,6 +233,7 @@ impl fmt::Display for Plan {
         let episodes = Vec::from_iter(self.episodes.iter().map(Episode::to_string)).join(",");
         write!(f, "run {seed} --hosts {hosts} -k {k} --replica-sets {replica_sets} --workloads {workloads}")?;
         write!(f, " --model {} --placement {}", name(&self.model), name(&self.placement))?;
+        write!(f, " --leader-lease {}", if self.leader_lease { "on" } else { "off" })?;
         write!(f, " --faults {episodes} --disaster {}", name(&self.disaster))?;
         self.settings.iter().try_for_each(|(key, value)| write!(f, " --set {key}={value}"))
     }

@@ -96,10 +96,10 @@ async fn simulate(plan: Plan, directory: &Path) -> anyhow::Result<u64> {
 }
 
 async fn run_workloads(grid: &Grid, directory: &Path, rng: &mut StdRng) -> anyhow::Result<u64> {
-    let Plan { seed, model, placement, clients, .. } = grid.plan;
+    let Plan { seed, model, leader_lease, placement, clients, .. } = grid.plan;
     let context = RunContext {
         gateways: grid.gateways.subscribe(),
-        settings: quorate_torture::client::Client::settings(model.level(), seed % 2 == 1),
+        settings: quorate_torture::client::Client::settings(model.level(), leader_lease),
         model,
         protocols: vec![Protocol::Simple, Protocol::Prepared, Protocol::Pipelined],
         has_indexes: true,

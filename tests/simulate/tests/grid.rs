@@ -204,6 +204,33 @@ fn a_leader_that_skips_the_read_index_check_is_found() {
     assert_detects("proof", "-realtime", &format!("--replica-sets 1 {faults} --workloads long-fork --clients 9"));
 }
 
+/// One host after the other is cut off while its clock stands still.
+const STOPPED_CLOCKS: &str = "--hosts 3 -k 3 --replica-sets 1 --placement hash --set read_lease=off --disaster none \
+    --faults partition+clock-stop,partition+clock-stop,partition+clock-stop --fault-time 4s";
+
+#[test]
+fn the_leader_lease_gives_stale_reads_on_a_stopped_clock_only_below_serializable() {
+    let options =
+        |model, lease| format!("{STOPPED_CLOCKS} --workloads long-fork --model {model} --leader-lease {lease}");
+    let stale_seed = (1..=10).find(|seed| {
+        let (code, output) = simulate(&format!("run {seed} {}", options("read-committed", "on")));
+        assert!(code == Some(0) || output.contains("-realtime"), "{output}");
+        code == Some(1)
+    });
+    let seed = stale_seed.expect("the fault never outlasted a lease");
+    for (model, lease) in [("serializable", "on"), ("read-committed", "off")] {
+        let (code, output) = simulate(&format!("run {seed} {}", options(model, lease)));
+        assert_eq!(code, Some(0), "{output}");
+    }
+}
+
+#[test]
+fn the_leader_lease_loses_no_update_and_breaks_no_constraint_on_a_stopped_clock() {
+    for options in ["read-committed --workloads mutex,foreign-key", "repeatable-read --workloads bank,unique"] {
+        assert_seeds_pass(2, &format!("{STOPPED_CLOCKS} --leader-lease on --model {options}"));
+    }
+}
+
 #[test]
 fn a_new_leader_that_ignores_the_horizon_is_found() {
     let faults = "--faults clock+partition,clock+partition --fault-time 3s";

@@ -74,6 +74,14 @@ fn no_anomaly_is_found_at_read_committed() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
+fn the_leader_lease_gives_no_stale_read_when_the_date_jumps() {
+    let faults = "--time 10s --fault-time 2s --seed 1 --faults clock+partition,freeze";
+    let report = run(&format!("--model read-committed --leader-lease --workloads long-fork,bank {faults}"), &[], &[0]);
+    assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
+}
+
+#[test]
 fn foreign_keys_queues_and_migrations_need_no_retry_at_read_committed() {
     let mut folder = tempfile::Builder::new().prefix("quorate-torture-").disable_cleanup(true).tempdir().unwrap();
     let line = "run --model read-committed --time 3s --faults none --workloads parent-lock,queue --out";
