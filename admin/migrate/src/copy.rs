@@ -70,7 +70,8 @@ pub(crate) async fn read_and_check(
 pub(crate) fn recommend_lease() {
     print_line(
         "For faster reads below SERIALIZABLE, set quorate.leader_lease = on with ALTER DATABASE. A leader that is cut \
-         off while its clock stops may then return stale rows; no update is lost.",
+         off while its clock stops or runs over 10% slow may then give stale rows to a query, or to the search of a \
+         statement that writes. No update is lost, and no constraint is broken.",
     );
 }
 

@@ -65,6 +65,7 @@ async fn settings_and_views_move_and_the_differences_are_reported() {
         "SETTING client_encoding OF ROLE app is not copied",
         "table public.audit: its owner app lacks DELETE, UPDATE in",
         "Warnings: 3.",
+        "set quorate.leader_lease = on with ALTER DATABASE. A leader that is cut off while its clock stops",
     ] {
         assert!(report.contains(warning), "{report}");
     }
