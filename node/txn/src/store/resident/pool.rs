@@ -33,6 +33,9 @@ pub(crate) struct ResidentPool {
     pub(super) load_size: LoadSize,
     used: AtomicUsize,
     reported: AtomicUsize,
+    /// Held during a report, so that an older size cannot overtake a newer one. No other lock of the pool is taken
+    /// under it.
+    reporting: Mutex<()>,
     /// Called with the pool's approximate size after it has changed.
     report: Box<dyn Fn(usize) + Send + Sync>,
     /// The clock's hand is in the first store.
@@ -41,9 +44,9 @@ pub(crate) struct ResidentPool {
 
 impl ResidentPool {
     pub(crate) fn new(limit: usize, report: impl Fn(usize) + Send + Sync + 'static) -> Self {
-        let (used, reported, stores) = Default::default();
+        let (used, reported, reporting, stores) = Default::default();
         let load_size = LoadSize { entries: 32, bytes: 6 << 10 };
-        ResidentPool { limit, load_size, used, reported, report: Box::new(report), stores }
+        ResidentPool { limit, load_size, used, reported, reporting, report: Box::new(report), stores }
     }
 
     /// A pool in which the few rows of a simulation are split among extents, and evicted.
@@ -86,8 +89,8 @@ impl ResidentPool {
     }
 
     fn report_size(&self) {
-        let used = self.bytes();
-        if used.abs_diff(self.reported.load(Ordering::Relaxed)) >= REPORT_STEP {
+        if self.bytes().abs_diff(self.reported.load(Ordering::Relaxed)) >= REPORT_STEP {
+            let (_reporting, used) = (self.reporting.lock(), self.bytes());
             self.reported.store(used, Ordering::Relaxed);
             (self.report)(used);
         }
