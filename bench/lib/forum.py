@@ -47,6 +47,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="TEXT", help="run only statements whose names contain one of these")
     parser.add_argument("--scale", type=peers.positive, default=10, metavar="N", help="82,000 rows each (default: 10)")
     parser.add_argument("--seconds", type=float, default=1.5, metavar="S", help="for each statement (default: 1.5)")
+    parser.add_argument("--literals", action="store_true", help="put the values into the text, as psycopg2 does")
     return peers.parse_with_load_options(parser)
 
 
@@ -131,6 +132,8 @@ def main() -> bool:
             ours.execute("ANALYZE")
         for connection in (theirs, ours):
             connection.execute("SET statement_timeout = '20s'")
+            if arguments.literals:
+                connection.cursor_factory = psycopg.ClientCursor
         return compare((theirs, ours), selected, arguments)
 
 

@@ -29,11 +29,15 @@ class BenchmarkError(Exception):
 
 @dataclass(frozen=True)
 class Peer:
-    """`urls` has one URL for each gateway. `grid` is set for a grid that was started here."""
+    """`urls` has one URL for each gateway. `server` is set if it was started here."""
 
     name: str
     urls: list[str]
-    grid: servers.Quorate | None = None
+    server: servers.Server | None = None
+
+    @property
+    def grid(self) -> servers.Quorate | None:
+        return self.server if isinstance(self.server, servers.Quorate) else None
 
     def connect(self, isolation: str = "read committed", gateway: int = 0) -> Connection:
         connection = psycopg.connect(self.urls[gateway % len(self.urls)], autocommit=True)
@@ -92,7 +96,11 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
             server.start()
             return [f"postgresql://{server.user}@127.0.0.1:{port}/{server.database}" for port in server.ports]
 
-        postgres = [arguments.postgres_url] if arguments.postgres_url else start(servers.Postgres(f"{folder}/postgres"))
+        if arguments.postgres_url:
+            postgres = Peer("PostgreSQL", [arguments.postgres_url])
+        else:
+            primary = servers.Postgres(f"{folder}/postgres")
+            postgres = Peer("PostgreSQL", start(primary), primary)
         if arguments.quorate_url:
             quorate = Peer("Quorate", arguments.quorate_url)
         else:
@@ -105,7 +113,7 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
         if arguments.leader_lease:
             with quorate.connect() as connection:
                 connection.execute(f"ALTER DATABASE {connection.info.dbname} SET quorate.leader_lease = on".encode())
-        yield Peer("PostgreSQL", postgres), quorate
+        yield postgres, quorate
 
 
 def settle(quorate: Peer, seconds: float) -> None:

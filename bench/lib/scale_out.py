@@ -89,6 +89,7 @@ def parse_arguments() -> argparse.Namespace:
     )
     parser.add_argument("--no-duplicate", action="store_true", help="do not let the advisor duplicate tables")
     parser.add_argument("--read-lease", action="store_true", help="start the instances with read_lease on")
+    parser.add_argument("--leader-lease", action="store_true", help="turn quorate.leader_lease on for the database")
     parser.add_argument("--seconds", type=float, default=20, metavar="S", help="of each measurement (default: 20)")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     parser.add_argument("--data", metavar="DIR", help="where to create the servers' temporary directory")
@@ -151,6 +152,8 @@ def start(arguments: argparse.Namespace, name: str, instances: int, cleanup: con
     grid.options["read-lease"] = "on" if arguments.read_lease else "off"
     cleanup.callback(grid.stop)
     grid.start(replica_sets=instances, placement="auto")
+    if arguments.leader_lease:
+        grid.sql(f"ALTER DATABASE {grid.database} SET quorate.leader_lease = on")
     peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
     admin = cleanup.enter_context(peer.connect())
     idle = usage(grid, lambda: time.sleep(PAUSE_SECONDS))

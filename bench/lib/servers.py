@@ -135,6 +135,11 @@ class Quorate(Server):
         if self.placement != "hash":
             self.sql(f"ALTER DATABASE {self.database} PLACEMENT {self.placement}")
 
+    def use_leader_lease(self) -> None:
+        """Applies to new sessions. The lease serves only the levels below SERIALIZABLE."""
+        self.sql(f"ALTER DATABASE {self.database} SET default_transaction_isolation = 'read committed'")
+        self.sql(f"ALTER DATABASE {self.database} SET quorate.leader_lease = on")
+
     def log_entries(self) -> int:
         """The number of entries that the Raft logs of all replica sets have had."""
         address = f"127.0.0.1:{self.ports[0] + DEMO_PEER_PORT_OFFSET}"

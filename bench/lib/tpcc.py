@@ -2,7 +2,7 @@
 
 The clients have no think time, so the figures are not comparable with published TPC-C results. Both servers get the
 same schema, and Quorate gets no ANALYZE. On running servers, the tables tpcc_* are replaced, and stay after the run.
-The targets apply to `--placement auto`.
+The targets apply to `--placement auto`, and those with `--leader-lease` to the packaged programs.
 """
 
 import argparse
@@ -21,7 +21,8 @@ from peers import BenchmarkError, Peer
 from tpcc_data import Size
 from tpcc_transactions import MIX, workload
 
-TARGET_ALL_GATEWAYS, TARGET_ONE_GATEWAY = 0.5, 0.65
+# For clients on all instances and on one, by whether the leader's lease is on.
+TARGETS = {False: (0.5, 0.65), True: (0.65, 0.9)}
 
 
 @dataclass
@@ -34,6 +35,7 @@ class Subject:
     distributed: bool = False
     totals: Totals = field(default_factory=Totals)
     log_entries: int = 0
+    server_cpu: float = 0
 
     @property
     def throughput(self) -> float:
@@ -107,10 +109,11 @@ def print_results(subjects: list[Subject]) -> None:
             f"{it.throughput / subjects[0].throughput:.2f}",
             f"{it.totals.client_cpu / it.totals.seconds:.2f}",
             f"{it.log_entries / it.totals.transactions:.2f}" if it.log_entries else "-",
+            f"{1000 * it.server_cpu / it.totals.transactions:.2f}" if it.server_cpu else "-",
         ]
         for it in subjects
     ]
-    header = ["Server", "tps", "New orders a minute", "Ratio", "Client cores", "Log entries a transaction"]
+    header = ["Server", "tps", "New orders a minute", "Ratio", "Client cores", "Log entries a transaction", "CPU ms"]
     print(f"\n{report.markdown(header, lines)}\n")
 
 
@@ -118,7 +121,10 @@ def run_round(subject: Subject, clients: Clients, seconds: float) -> float:
     """Returns the transactions per second."""
     grid, before = subject.peer.grid, subject.totals.transactions
     entries = grid.log_entries() if grid else 0
+    server = subject.peer.server
+    cpu = server.cpu() if server else 0
     clients.run(seconds, subject.totals)
+    subject.server_cpu += server.cpu() - cpu if server else 0
     subject.log_entries += grid.log_entries() - entries if grid else 0
     return (subject.totals.transactions - before) / seconds
 
@@ -154,7 +160,8 @@ def main() -> bool:
             check(subject, size, clients)
     ratio = subjects[1].throughput / subjects[0].throughput
     is_spread = arguments.all_gateways and len(quorate.urls) > 1
-    clients_on, target = ("all instances", TARGET_ALL_GATEWAYS) if is_spread else ("one instance", TARGET_ONE_GATEWAY)
+    on_all, on_one = TARGETS[arguments.leader_lease]
+    clients_on, target = ("all instances", on_all) if is_spread else ("one instance", on_one)
     verdict = peers.verdict(ratio >= target)
     print(f"Throughput with the unmodified schema, clients on {clients_on}: {ratio:.2f} (at least {target}: {verdict})")
     return ratio >= target
