@@ -207,6 +207,14 @@ fn automatic() -> Origin {
 }
 
 #[test]
+fn a_row_count_that_is_used_once_requests_only_a_first_sample() {
+    let cache = StatisticsCache::default();
+    assert_eq!((cache.rows_without_refresh(7), cache.take_requests()), (None, vec![(7, Purpose::Display)]));
+    cache.store(7, with_rows(1000.0), automatic());
+    assert_eq!((cache.rows_without_refresh(7), cache.take_requests()), (Some(1000.0), vec![]));
+}
+
+#[test]
 fn the_generation_changes_only_with_a_material_change_or_analyze() {
     let cache = StatisticsCache::default();
     let store = |rows, origin| {

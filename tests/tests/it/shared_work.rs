@@ -178,6 +178,32 @@ async fn several_leaders_copy_the_moving_slots_of_a_large_table() {
     grid.finish().await;
 }
 
+/// A sample costs the same in any grid, so one for each instance would keep a build from getting faster with more hosts.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leaders_of_a_divided_build_do_not_sample_its_table() {
+    let grid = unreplicated_grid().await;
+    // That instance also samples for the placement advisor.
+    let gateway = grid.leader(1).await;
+    let mut session = grid.session(gateway);
+    load_orders(&mut session).await;
+    session.batch("CREATE INDEX ON orders (note)").await.unwrap();
+    session.batch("CREATE GLOBAL INDEX ON orders (total)").await.unwrap();
+    for worker in (1..=3).filter(|number| *number != gateway) {
+        let samples = async |table: &str| {
+            let query = format!("SELECT autoanalyze_count FROM pg_stat_user_tables WHERE relname = '{table}'");
+            grid.session(worker).number(&query).await
+        };
+        // The query requests a sample, which follows any that the builds have requested.
+        eventually("another table is sampled", SETTLE, async || {
+            ensure!(samples("items").await? > 0);
+            Ok(())
+        })
+        .await;
+        assert_eq!(samples("orders").await.unwrap(), 0, "instance {worker}");
+    }
+    grid.finish().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_divided_verification_sends_only_digests_and_finds_a_wrong_entry() {
     let grid = unreplicated_grid().await;

@@ -111,6 +111,13 @@ impl StatisticsCache {
         request(self.write().entry(storage_id).or_default())
     }
 
+    /// The estimated rows, for a caller that uses them once, and so would gain nothing from a later refresh. Requests a
+    /// sample only if there is no estimate.
+    pub fn rows_without_refresh(&self, storage_id: u32) -> Option<f64> {
+        let known = self.read().get(&storage_id).and_then(|entry| entry.statistics.clone());
+        known.or_else(|| self.get(storage_id, Purpose::Display)).map(|statistics| statistics.rows)
+    }
+
     /// Stores the estimates from a new sample, and sets their generation and history.
     pub fn store(&self, storage_id: u32, mut new: TableStatistics, origin: Origin) -> Stored {
         let mut entries = self.write();

@@ -171,7 +171,11 @@ impl Driver<'_> {
         let leader = gateways.leader_of(slot).filter(|_| failures < REMOTE_FAILURES_MAX);
         let (build, part) =
             (Build { from, ..self.build.clone() }, TablePart { routing: division.layout.routing, slot });
-        self.passes.add(leader.unwrap_or(gateways.own_number()), PassSpec { build, part, role, runs_max })
+        self.passes.add(
+            leader.unwrap_or(gateways.own_number()),
+            PassSpec { build, part, role, runs_max },
+            division.storage_id,
+        )
     }
 
     /// The step that a response reports. `None` if the pass has failed in a way that another may not.

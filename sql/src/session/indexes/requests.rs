@@ -28,6 +28,8 @@ pub(super) enum Request {
         number: u64,
         /// Only in the first request.
         spec: Option<PassSpec>,
+        /// The rows of the whole table, once the session's gateway has statistics.
+        estimated_rows: Option<f64>,
     },
     /// Gives entries to the loader with this id.
     Deliver(u64, EntryBatch),
@@ -92,11 +94,15 @@ pub(super) struct RemotePass {
     pub address: Arc<PassAddress>,
     requests: u64,
     spec: Option<PassSpec>,
+    /// That of the table's rows.
+    storage_id: u32,
 }
 
 impl RemotePass {
     pub(super) async fn step(&mut self, gateways: &dyn Gateways) -> Option<Response> {
-        let request = Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take() };
+        let estimated_rows = gateways.session_registry().table_statistics.rows_without_refresh(self.storage_id);
+        let request =
+            Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take(), estimated_rows };
         self.requests += 1;
         request.send(gateways, self.address.gateway).await
     }
@@ -108,10 +114,10 @@ pub(super) struct LivePasses(Mutex<Vec<Weak<PassAddress>>>);
 
 impl LivePasses {
     /// A new pass, which begins with its first step.
-    pub(super) fn add(&self, gateway: u32, spec: PassSpec) -> RemotePass {
+    pub(super) fn add(&self, gateway: u32, spec: PassSpec, storage_id: u32) -> RemotePass {
         let address = Arc::new(PassAddress { gateway, id: rand::random() });
         self.0.lock().push(Arc::downgrade(&address));
-        RemotePass { address, requests: 0, spec: Some(spec) }
+        RemotePass { address, requests: 0, spec: Some(spec), storage_id }
     }
 
     /// Keeps the passes alive while they get no other request, as when the session waits for a row lock.

@@ -29,7 +29,6 @@ use crate::logical::target::{BoundIndex, Record, Target, codec};
 use crate::physical::access::Access;
 use crate::row::RowCodec;
 use crate::storage::{BuildSize, Database, Placement, Scan, ScanCursor, SetLayout, StoredRow};
-use crate::table_statistics::Purpose;
 use crate::value::Value;
 
 /// Rows that need the locking path.
@@ -55,6 +54,8 @@ pub(crate) struct TablePart {
 #[derive(PartialEq)]
 pub(crate) struct Division {
     pub(crate) layout: SetLayout,
+    /// That of the table's rows.
+    pub(crate) storage_id: u32,
     /// One slot of each set that has rows of the table.
     pub(crate) sources: Vec<u16>,
     /// Whether an entry may belong to another set than its row.
@@ -72,12 +73,22 @@ enum Output {
     ShadowRows(Arc<Target>, Box<Access>),
 }
 
+/// Where a pass gets the number of rows in the whole table, with which it checks the disk space.
+#[derive(Clone, Copy)]
+enum RowEstimate {
+    OwnStatistics,
+    /// From the build's session, once that has one. A gateway that looks up statistics samples the table, so a divided
+    /// build would otherwise take one sample for each instance.
+    Received(Option<f64>),
+}
+
 /// One pass of the bulk path. It derives entries from one snapshot, and loads them in ascending key order.
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
     scan: Scan,
     /// Whether the disk space is still to be checked, which needs a page and the table's statistics.
     checks_space: bool,
+    row_estimate: RowEstimate,
     context: StatementContext,
     output: Output,
     /// The table whose placement the entries follow.
@@ -128,7 +139,8 @@ impl Build {
             yield_now().await;
         }
         let sources = if let Placement::Slot(home) = source { vec![home] } else { layout.slots.clone() };
-        Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, sources, crosses_sets: !is_local }))
+        let storage_id = table.storage_id;
+        Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, storage_id, sources, crosses_sets: !is_local }))
     }
 
     /// Fails with 53100 if this instance clearly lacks the disk space for a build that has just begun.
@@ -181,6 +193,7 @@ impl Build {
             scan,
             // Later passes would count the entries that are already written.
             checks_space: (self.process_id > 0 || is_automatic) && self.rows_done == 0 && runs_max == usize::MAX,
+            row_estimate: RowEstimate::OwnStatistics,
             context,
             output,
             destination,
@@ -196,6 +209,11 @@ impl Build {
 }
 
 impl BulkLoad {
+    /// Makes the pass use the session's estimate of the table's rows instead of this gateway's statistics.
+    pub(crate) fn set_estimated_rows(&mut self, rows: Option<f64>) {
+        self.row_estimate = RowEstimate::Received(rows);
+    }
+
     /// Makes a new pass a reader.
     pub(crate) fn begin_sending(&mut self) {
         self.shuffle = Some(Shuffle::new(self.row_scan.transaction.index_builds().slots_by_set()));
@@ -285,11 +303,14 @@ impl BulkLoad {
         let is_partial = matches!(&self.output, Output::Entries { bound, .. } if bound.index.predicate.is_some());
         let statistics = &self.context.database.gateways().session_registry().table_statistics;
         if (self.checks_space && row_bytes > 0 && !is_partial)
-            && let Some(known) = statistics.get(table.storage_id, Purpose::Display)
+            && let Some(estimated_rows) = match self.row_estimate {
+                RowEstimate::OwnStatistics => statistics.rows_without_refresh(table.storage_id),
+                RowEstimate::Received(rows) => rows,
+            }
         {
             self.checks_space = false;
             let per = |count: f64| entry_bytes as f64 / count;
-            let size = BuildSize { ratio: per(row_bytes as f64), bytes: per(rows as f64) * known.rows };
+            let size = BuildSize { ratio: per(row_bytes as f64), bytes: per(rows as f64) * estimated_rows };
             transaction.index_builds().require_space(table, &self.destination, size)?;
         }
         yield_now().await;
