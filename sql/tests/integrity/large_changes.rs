@@ -139,3 +139,29 @@ fn values_that_wait_for_a_constraint_check_spill() {
     fixture.check(&format!("{pairs}; UPDATE pairs SET n = id; {check}"), Ok("passed"));
     fixture.check(&format!("{pairs}; UPDATE pairs SET n = -id WHERE id < 3000; {check}"), Err("23505"));
 }
+
+#[test]
+fn the_keys_that_an_upsert_has_written_spill() {
+    let mut fixture = Fixture::new(&format!(
+        "{TABLES};
+         CREATE TABLE p (id int PRIMARY KEY, n int) PARTITION BY HASH (id);
+         CREATE TABLE p0 PARTITION OF p FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+         CREATE TABLE p1 PARTITION OF p FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+         INSERT INTO p SELECT id, n FROM t"
+    ));
+    for table in ["t", "p"] {
+        // The ids from 2,001 to 4,000, and then `last`.
+        let upsert = |last: u32, action: &str| {
+            format!(
+                "INSERT INTO {table} (id, n) SELECT CASE WHEN i > 4000 THEN {last} ELSE i END, -i
+                     FROM generate_series(2001, 4001) i ON CONFLICT (id) DO {action};
+                 SELECT count(*) || ' ' || count(*) FILTER (WHERE n = -id) FROM {table}"
+            )
+        };
+        fixture.check(&upsert(4001, "UPDATE SET n = excluded.n"), Ok("4001 2001"));
+        for repeated in [2001, 3001, 4000] {
+            fixture.check(&upsert(repeated, "UPDATE SET n = excluded.n"), Err("21000"));
+        }
+        fixture.check(&upsert(3001, "NOTHING"), Ok("4000 1000"));
+    }
+}

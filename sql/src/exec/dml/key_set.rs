@@ -18,11 +18,14 @@ pub(super) struct KeySet {
     newest: HashSet<Bytes>,
     newest_bytes: usize,
     spilled: SpillMap,
+    /// The greatest spilled key. It spares the disk reads for keys that arrive in ascending order.
+    spilled_max: Bytes,
 }
 
 impl KeySet {
     pub(super) fn contains(&self, key: &[u8]) -> Result<bool, Error> {
-        Ok(self.newest.contains(key) || self.spilled.get(key).map_err(spill_map_error)?.is_some())
+        let may_be_spilled = key <= &self.spilled_max[..];
+        Ok(self.newest.contains(key) || (may_be_spilled && self.spilled.get(key).map_err(spill_map_error)?.is_some()))
     }
 
     /// Whether the next insertion spills.
@@ -37,6 +40,9 @@ impl KeySet {
             quorate_budget::run_blocking(|| {
                 let mut entries = Vec::from_iter(self.newest.drain().map(|key| (key, b"")));
                 entries.sort_unstable();
+                if let Some((last, _)) = entries.last().filter(|(last, _)| *last > self.spilled_max) {
+                    self.spilled_max = last.clone();
+                }
                 self.spilled.extend(&space, &entries).map_err(spill_map_error)
             })?;
             self.newest_bytes = 0;

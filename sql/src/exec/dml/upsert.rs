@@ -12,9 +12,9 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 use quorate_levels::Feature;
-use xxhash_rust::xxh3::xxh3_128;
 
 use super::exclusion::Exclusion;
+use super::key_set::KeySet;
 use super::write::Changes;
 use crate::catalog::Index;
 use crate::error::{Error, SqlState};
@@ -45,13 +45,11 @@ pub(crate) struct Upserter<'a> {
     indexes: &'a [BoundIndex],
     target: &'a Target,
     access: Access,
-    /// Hashes of the arbiter keys of the rows that the statement has written.
-    written: HashSet<u128>,
 }
 
 impl<'a> Upserter<'a> {
     pub(crate) fn new(plan: &'a Upsert, indexes: &'a [BoundIndex], target: &'a Target) -> Upserter<'a> {
-        Upserter { plan, indexes, target, access: Access::whole_rows(target.table.clone()), written: HashSet::new() }
+        Upserter { plan, indexes, target, access: Access::whole_rows(target.table.clone()) }
     }
 
     fn arbiters(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Vec<Arbiter<'a>>, Error> {
@@ -66,10 +64,12 @@ impl<'a> Upserter<'a> {
     }
 
     /// Inserts whole rows, or applies the conflict action to the existing ones. Fails with 21000 if DO UPDATE would
-    /// affect a row twice, and with the errors of any INSERT or UPDATE.
-    pub(crate) async fn rows(
-        &mut self,
+    /// affect a row twice, and with the errors of any INSERT or UPDATE. `written` has the arbiter keys of the rows that
+    /// the statement has written.
+    pub(super) async fn rows(
+        &self,
         mut rows: Vec<Row>,
+        written: &mut KeySet,
         changes: &mut Changes<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
@@ -124,7 +124,10 @@ impl<'a> Upserter<'a> {
         let mut rows = rows.into_iter().zip(arbiters);
         while let Some((row, arbiters)) = rows.next() {
             let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
-            let is_written = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
+            let mut is_written = false;
+            for (.., key) in &arbiters {
+                is_written = is_written || written.contains(key)?;
+            }
             let conflicting = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
                 Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
             });
@@ -158,7 +161,7 @@ impl<'a> Upserter<'a> {
                     (Some(old), new)
                 }
             };
-            self.written.extend(self.arbiters(&scope, &new)?.iter().map(|(.., key)| xxh3_128(key)));
+            self.arbiters(&scope, &new)?.iter().try_for_each(|(.., key)| written.insert(key, changes.run))?;
             let xmax = if changes.returns() { vec![Value::Int64(old.is_some().into())] } else { Row::new() };
             changes.write(old, Some(new), xmax, transaction).await?;
         }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::Changes;
 use crate::error::Error;
+use crate::exec::dml::key_set::KeySet;
 use crate::exec::dml::partition_writer::{PartitionWriter, bind_leaf};
 use crate::exec::dml::row_writer::RowWriter;
 use crate::exec::dml::triggers::Triggers;
@@ -24,17 +25,17 @@ use crate::value::Row;
 /// The ON CONFLICT state of one statement.
 #[allow(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 pub(super) enum Upserters<'a> {
-    Table(Upserter<'a>),
-    /// One upserter for each leaf, keyed by the leaf's index.
-    Partitions(&'a Upsert, &'a Routing, HashMap<usize, Upserter<'a>>),
+    Table(Upserter<'a>, KeySet),
+    /// One upserter for each leaf, keyed by the leaf's index. All share the written keys, and so one work memory.
+    Partitions(&'a Upsert, &'a Routing, HashMap<usize, Upserter<'a>>, KeySet),
 }
 
 impl<'a> Upserters<'a> {
     pub(super) fn of(plan: &'a InsertPlan) -> Option<Box<Upserters<'a>>> {
         let upsert = plan.upsert.as_ref()?;
         Some(Box::new(match &plan.target.routing {
-            Some(routing) => Upserters::Partitions(upsert, routing, HashMap::new()),
-            None => Upserters::Table(Upserter::new(upsert, &upsert.arbiters, &plan.target)),
+            Some(routing) => Upserters::Partitions(upsert, routing, HashMap::new(), KeySet::default()),
+            None => Upserters::Table(Upserter::new(upsert, &upsert.arbiters, &plan.target), KeySet::default()),
         }))
     }
 
@@ -45,9 +46,9 @@ impl<'a> Upserters<'a> {
         changes: &mut Changes<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let (upsert, routing, upserters) = match self {
-            Upserters::Table(upserter) => return upserter.rows(rows, changes, transaction).await,
-            Upserters::Partitions(upsert, routing, upserters) => (*upsert, *routing, upserters),
+        let (upsert, routing, upserters, written) = match self {
+            Upserters::Table(upserter, written) => return upserter.rows(rows, written, changes, transaction).await,
+            Upserters::Partitions(upsert, routing, upserters, written) => (*upsert, *routing, upserters, written),
         };
         let run = changes.run;
         let partitions = changes.partition_writer()?;
@@ -65,7 +66,7 @@ impl<'a> Upserters<'a> {
             let rows = batch.iter_mut().map(|(_, row)| leaf.to_leaf(std::mem::take(row))).collect();
             let upserter =
                 upserters.entry(index).or_insert_with(|| Upserter::new(upsert, &leaf.arbiters, &leaf.target));
-            Box::pin(upserter.rows(rows, changes, transaction)).await?;
+            Box::pin(upserter.rows(rows, written, changes, transaction)).await?;
         }
         Ok(())
     }
