@@ -329,3 +329,30 @@ async fn ctes_transition_tables_and_deferred_triggers_take_more_rows_than_fit_in
     assert_eq!(session.number("SELECT sum(bytes) FROM seen").await.unwrap(), 2 * bytes);
     grid.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_routine_loops_over_more_rows_than_fit_in_memory() {
+    let config = "memory_limit = '128MiB'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let setup = "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE seen (n int PRIMARY KEY, id int, bytes int)";
+    session.batch(setup).await.unwrap();
+    let wide = "id, repeat('x', 50000) AS v";
+    let (query, delete) = (format!("SELECT {wide} FROM t ORDER BY id"), format!("DELETE FROM t RETURNING {wide}"));
+    let mut outcomes = Vec::new();
+    for (statement, end) in [(&query, "COMMIT"), (&delete, "COMMIT"), (&delete, "NULL")] {
+        session.batch("TRUNCATE t, seen; INSERT INTO t SELECT generate_series(1, 3000)").await.unwrap();
+        let block = format!(
+            "DO $$ DECLARE r record; n int = 0; BEGIN FOR r IN {statement} LOOP
+                 n = n + 1;
+                 INSERT INTO seen VALUES (n, r.id, length(r.v));
+                 IF n % 500 = 0 THEN DELETE FROM t; {end}; END IF;
+             END LOOP; END $$"
+        );
+        let failure = session.batch(&block).await.err().map(|it| format!("{it:?}"));
+        let seen = session.number("SELECT count(*) FROM seen WHERE n = id AND bytes = 50000").await.unwrap();
+        outcomes.push((failure, seen));
+    }
+    assert_eq!(outcomes, [(None, 3000), (None, 3000), (None, 3000)]);
+    grid.finish().await;
+}

@@ -1,4 +1,4 @@
-//! The rows of RETURNING. The first stay in memory, and those beyond the work memory spill to disk.
+//! The rows of RETURNING, or of a query that a routine reads ahead. Those beyond the work memory spill to disk.
 
 use crate::error::Error;
 use crate::exec::query::Run;
@@ -15,7 +15,7 @@ pub(crate) struct ReturnedRows {
 }
 
 impl ReturnedRows {
-    pub(super) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
+    pub(crate) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
         if self.first_bytes > run.work_memory() {
             return self.spilled.get_or_insert_with(|| Box::new(Spool::on_disk(run.spool_space()))).push(row);
         }

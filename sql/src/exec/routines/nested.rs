@@ -14,13 +14,15 @@ use crate::bind::variables::{NestedPlan, RoutineScope, Variables};
 use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
+use crate::exec::dml::returned_rows::ReturnedRows;
 use crate::exec::no_tables::table_access;
 use crate::exec::query::{Frame, Reader, Run, SelectStream, evaluate};
 use crate::exec::rows::memory;
+use crate::exec::spill::{Spool, SpoolReader};
 use crate::exec::statement::{
     Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, perform, validate_error,
 };
-use crate::logical::expression::Scope;
+use crate::logical::expression::{RelationRows as _, Scope};
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::{Plan, PlanFor};
@@ -53,6 +55,8 @@ pub(crate) struct NestedStatement {
 pub(crate) struct Executed {
     /// The result rows. If the caller gave a result type, each row is a single value, converted to that type.
     pub rows: Vec<Row>,
+    /// The further rows of a loop's statement, which did not fit into the work memory.
+    spilled: Option<Box<Spool>>,
     /// The columns before that conversion; `None` if the statement returns no rows.
     pub columns: Option<Arc<[Column]>>,
     /// The number of rows changed by DML, or returned by a query.
@@ -68,6 +72,7 @@ pub(crate) struct Executed {
 pub(crate) struct NestedRows {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
+    spilled: Option<Box<SpoolReader>>,
     rest: Option<Box<Suspended>>,
 }
 
@@ -88,6 +93,8 @@ pub(super) enum FetchMode {
     Count,
     /// The first rows are read, and a loop fetches the rest.
     Prefetch,
+    /// All rows are read for a loop, because its query cannot outlast the transaction.
+    Spooled,
     /// No row is read. A cursor fetches them later.
     Nothing,
 }
@@ -98,7 +105,7 @@ impl FetchMode {
         match self {
             FetchMode::First(limit) => limit,
             FetchMode::Count => 0,
-            FetchMode::All | FetchMode::Prefetch | FetchMode::Nothing => usize::MAX,
+            FetchMode::All | FetchMode::Prefetch | FetchMode::Spooled | FetchMode::Nothing => usize::MAX,
         }
     }
 }
@@ -286,10 +293,12 @@ impl Invocation<'_> {
         statement: &NestedStatement,
         scope: RoutineScope<'_>,
     ) -> Result<NestedRows, Error> {
+        debug_assert!(scope.result.is_none(), "spilled rows are not converted");
         let columns = self.columns_to_open(statement, scope).await?;
-        let wanted = if self.materializes_loops { FetchMode::All } else { FetchMode::Prefetch };
+        let wanted = if self.materializes_loops { FetchMode::Spooled } else { FetchMode::Prefetch };
         let (executed, rest) = Box::pin(self.run(statement, scope, wanted)).await?;
-        Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready: executed.rows.into_iter(), rest })
+        let (ready, spilled) = (executed.rows.into_iter(), executed.spilled.map(|it| Box::new(it.into_reader())));
+        Ok(NestedRows { columns: executed.columns.unwrap_or(columns), ready, spilled, rest })
     }
 
     /// Starts the query of a cursor, and returns all its rows. If the query calls a VOLATILE routine, returns the
@@ -310,6 +319,12 @@ impl Invocation<'_> {
         loop {
             if let Some(row) = rows.ready.next() {
                 return Ok(Some(row));
+            }
+            if let Some(spilled) = &mut rows.spilled
+                && let Some(batch) = spilled.next_batch()?
+            {
+                rows.ready = batch.into_iter();
+                continue;
             }
             let Some(mut rest) = rows.rest.take() else { return Ok(None) };
             let demand = if is_fetched_lazily(&rest.run.plan) { LATER_FETCH_ROWS } else { usize::MAX };
@@ -433,8 +448,17 @@ impl Invocation<'_> {
         wanted: FetchMode,
         has_own_view: bool,
     ) -> Result<(Executed, Option<Box<Suspended>>), Error> {
-        let plan = run.plan.clone();
+        let (plan, mut spilled) = (run.plan.clone(), None);
         let (rows, tag, stream) = match self.start(&mut run, wanted).await? {
+            Outcome::Rows(_, Some(mut stream)) if matches!(wanted, FetchMode::Spooled) => {
+                let mut rows = ReturnedRows::default();
+                while let Some(batch) = self.pull(&run, &mut stream, usize::MAX).await? {
+                    batch.into_iter().try_for_each(|row| rows.push(row, &run))?;
+                }
+                let tag = CommandTag::counted("SELECT", rows.count() as u64);
+                spilled = rows.spilled;
+                (rows.first, tag, None)
+            }
             Outcome::Rows(_, Some(mut stream)) => {
                 let (rows, count, is_done) = self.collect(&run, &mut stream, wanted).await?;
                 (rows, CommandTag::counted("SELECT", count), (!is_done).then_some(stream))
@@ -444,13 +468,24 @@ impl Invocation<'_> {
                 rows.truncate(wanted.rows_kept());
                 (rows, CommandTag::counted(tag.command, count), None)
             }
+            Outcome::Spilled(rows, tag) if matches!(wanted, FetchMode::Prefetch | FetchMode::Spooled) => {
+                spilled = rows.spilled;
+                (rows.first, tag, None)
+            }
             Outcome::Spilled(rows, tag) => (rows.into_first(wanted.rows_kept())?, tag, None),
             Outcome::Done(tag) => (Vec::new(), tag, None),
             _ => return Err(Error::internal("a statement inside a routine was left incomplete")),
         };
         let (rows, columns) = (self.converted(rows, &run).await?, plan.columns.clone());
-        let executed =
-            Executed { rows, columns, count: tag.rows.unwrap_or(0), command: tag.command, plan, seen_at: None };
+        let executed = Executed {
+            rows,
+            spilled,
+            columns,
+            count: tag.rows.unwrap_or(0),
+            command: tag.command,
+            plan,
+            seen_at: None,
+        };
         let Some(stream) = stream else {
             if has_own_view {
                 self.transaction.statement().end().await?;
