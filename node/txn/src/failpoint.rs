@@ -44,7 +44,12 @@ pub const STANDBY_POINTS: &[&str] = &[
 ];
 
 /// Steps of an element that fail once: `NAME=fail`. With `element.hash`, it reports a wrong hash of its rows.
-pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy", "element.hash"];
+/// With `element.hashed_row`, every hash has another value for the rows that contain `DIFFERING_VALUE`.
+pub const FAIL_POINTS: &[&str] =
+    &["element.open", "element.close", "element.destroy", "element.hash", "element.hashed_row"];
+
+/// Marks the rows in which a copy with `element.hashed_row=fail` seems to differ from the others.
+const DIFFERING_VALUE: &[u8] = b"this row differs";
 
 /// Points that pause (`NAME=hold`). `element.close` pauses the closing of an element until its desired state changes.
 /// `instance.serving` pauses all serving of sessions and transactions. `distribution.reached` pauses a distribution
@@ -153,6 +158,11 @@ pub fn hit(name: &'static str) {
 pub fn should_fail(name: &'static str) -> bool {
     debug_assert!(FAIL_POINTS.contains(&name), "{name} is listed");
     matches!(armed(name), Some(Action::Fail(left)) if left.swap(false, Ordering::Relaxed))
+}
+
+/// Whether the hash of this stored row is to be wrong. Unlike other failures, this one repeats.
+pub(crate) fn should_misread(row: &[u8]) -> bool {
+    armed("element.hashed_row").is_some() && row.windows(DIFFERING_VALUE.len()).any(|part| part == DIFFERING_VALUE)
 }
 
 /// Whether a step is to pause.

@@ -211,6 +211,7 @@ impl ReplicaSet {
                 // A load that has committed since the checkpoint.
                 Some((head, _)) if head.changed_at() > max_timestamp => {}
                 Some((head, value)) => {
+                    let value = if failpoint::should_misread(value) { &[] } else { value };
                     if let Some(prefix) = hasher.add(key, head.commit, value) {
                         hashes.lock().entry(nonce).and_modify(|job| job.prefixes.push(prefix));
                         while hasher.bytes >= 1 << 20 && failpoint::should_pause("element.hashing") && !is_obsolete() {
