@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::cancel::CancelHandle;
 use crate::statistics::traces::{Trace, Tracer, Traces};
 use crate::statistics::{
-    Activity, DatabaseCounters, RequestCounts, SessionActivity, SessionEncryption, StatementStats, Statements,
-    TableCounters,
+    Activity, DatabaseCounters, RequestCounts, SessionActivity, SessionEncryption, SessionProgress, StatementStats,
+    Statements, TableCounters,
 };
 use crate::table_statistics::StatisticsCache;
 
@@ -117,6 +117,8 @@ pub enum RegistryRequest {
     SessionExists(SessionToken),
     /// The encryption of each session. Release 0.4 does not answer it.
     Encryption,
+    /// The progress of each running COPY and table rewrite. Release 0.4 does not answer it.
+    Progress,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -132,6 +134,7 @@ pub enum RegistryResponse {
     Traces(Vec<Trace>),
     StatementsWithRequests(Vec<(Option<RequestCounts>, StatementStats)>),
     Encryption(Vec<SessionEncryption>),
+    Progress(Vec<SessionProgress>),
 }
 
 /// The locks that a session holds or waits for.
@@ -401,6 +404,13 @@ impl SessionRegistry {
                 RegistryResponse::Encryption(
                     self.sessions().iter().filter(|session| session.process_id > 0).map(shown).collect(),
                 )
+            }
+            RegistryRequest::Progress => {
+                let shown = |session: &Arc<SessionEntry>| {
+                    let progress = session.activity().progress()?;
+                    Some(SessionProgress { process_id: session.process_id, user: session.user.to_string(), progress })
+                };
+                RegistryResponse::Progress(self.sessions().iter().filter_map(shown).collect())
             }
             RegistryRequest::Statements => RegistryResponse::Statements(self.statements.snapshot()),
             RegistryRequest::StatementsWithRequests => RegistryResponse::StatementsWithRequests(

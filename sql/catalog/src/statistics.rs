@@ -51,6 +51,7 @@ struct CurrentStatement {
     counters: Option<Arc<Counters>>,
     /// The client is fetching more of its rows, which does not count as another call.
     is_resumed: bool,
+    progress: Option<Progress>,
 }
 
 /// The activity of one session.
@@ -107,6 +108,46 @@ pub struct SessionEncryption {
     pub tls: Option<TlsConnection>,
 }
 
+/// How far a COPY has come.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct CopyProgress {
+    /// The id of its table; 0 for the COPY of a query.
+    pub table: u32,
+    /// Whether it is a COPY FROM.
+    pub is_load: bool,
+    /// The bytes of data that were received or sent.
+    pub bytes: u64,
+    pub rows: u64,
+    /// The rows that its WHERE condition has left out.
+    pub excluded_rows: u64,
+}
+
+/// How far a statement has come that rewrites a table while its writers wait.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct RewriteProgress {
+    pub table: u32,
+    /// 0 if the table has no statistics.
+    pub estimated_rows: u64,
+    pub rows_read: u64,
+    pub rows_written: u64,
+    pub elapsed: Duration,
+}
+
+/// The progress of work that ends with its statement. Online builds outlive their session, and store theirs instead.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Progress {
+    Copy(CopyProgress),
+    Rewrite(RewriteProgress),
+}
+
+/// A session's [`Progress`], as it is sent to other sessions.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SessionProgress {
+    pub process_id: i32,
+    pub user: String,
+    pub progress: Progress,
+}
+
 /// A statement that exceeded the threshold of the slow statement log.
 #[derive(Clone, Debug)]
 pub struct SlowStatement {
@@ -144,7 +185,19 @@ impl Activity {
         self.account.begin_statement();
         self.state = (State::Active, began);
         self.transaction_began.get_or_insert(began);
-        self.statement = Some(CurrentStatement { source, began, counters: Some(counters), is_resumed });
+        self.statement = Some(CurrentStatement { source, began, counters: Some(counters), is_resumed, progress: None });
+    }
+
+    /// Records the progress of the running statement.
+    pub fn set_progress(&mut self, progress: Option<Progress>) {
+        if let Some(statement) = &mut self.statement {
+            statement.progress = progress;
+        }
+    }
+
+    /// `None` once the statement has ended.
+    pub fn progress(&self) -> Option<Progress> {
+        self.statement.as_ref().filter(|it| it.counters.is_some())?.progress
     }
 
     /// Counts the statement, unless that was done. Without `rows` it has failed.

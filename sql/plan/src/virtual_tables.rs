@@ -28,6 +28,7 @@ mod partitions;
 mod placement_advice;
 mod policies;
 mod procedures;
+mod progress;
 mod relations;
 mod replication;
 mod resolve;
@@ -113,6 +114,7 @@ fn definitions() -> impl Iterator<Item = &'static Definition> {
         schemas::TABLES,
         server::TABLES,
         activity::TABLES,
+        progress::TABLES,
         statistics::TABLES,
         database_statistics::TABLES,
         placement_advice::TABLES,
@@ -240,6 +242,12 @@ mod tests {
 
         fn encryption(&self) -> Result<Vec<crate::statistics::SessionEncryption>, Error> {
             Ok(vec![crate::statistics::SessionEncryption { process_id: 1, user: "ann".to_owned(), tls: None }])
+        }
+
+        fn progress(&self) -> Result<Vec<crate::statistics::SessionProgress>, Error> {
+            use crate::statistics::{CopyProgress, Progress, RewriteProgress, SessionProgress};
+            let both = [Progress::Copy(CopyProgress::default()), Progress::Rewrite(RewriteProgress::default())];
+            Ok(both.map(|progress| SessionProgress { process_id: 1, user: "ann".to_owned(), progress }).into())
         }
 
         fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error> {

@@ -10,7 +10,9 @@ use super::Coordination;
 use crate::catalog::oids;
 use crate::session_registry::{Lock, RegistryRequest, RegistryResponse};
 use crate::statistics::traces::Trace;
-use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
+use crate::statistics::{
+    DatabaseCounters, SessionActivity, SessionEncryption, SessionProgress, StatementStats, TableCounters,
+};
 use crate::storage::system_rows::{decode, encode};
 
 impl Coordination {
@@ -80,6 +82,11 @@ impl Coordination {
     pub(crate) async fn encryption(&self) -> Vec<SessionEncryption> {
         let responses = self.collect_responses(&RegistryRequest::Encryption).await.into_iter();
         responses.flat_map(|it| if let RegistryResponse::Encryption(all) = it { all } else { Vec::new() }).collect()
+    }
+
+    pub(crate) async fn progress(&self) -> Vec<SessionProgress> {
+        let responses = self.collect_responses(&RegistryRequest::Progress).await.into_iter();
+        responses.flat_map(|it| if let RegistryResponse::Progress(all) = it { all } else { Vec::new() }).collect()
     }
 
     /// The statistics of all statements, by user and text.

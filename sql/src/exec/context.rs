@@ -532,6 +532,11 @@ impl virtual_tables::Gateways for StatementContext {
             .map(Option::unwrap_or_default)
     }
 
+    fn progress(&self) -> Result<Vec<crate::statistics::SessionProgress>, Error> {
+        self.awaited(Request::Progress, async |this| Ok(this.session_state.coordination.progress().await))
+            .map(Option::unwrap_or_default)
+    }
+
     fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
         self.awaited(Request::SessionDefaults, async |this| this.session_state.coordination.stored_defaults().await)
             .map(Option::unwrap_or_default)

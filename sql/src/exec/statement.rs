@@ -326,7 +326,9 @@ pub(crate) async fn perform(
             Ok(Outcome::of_write("MERGE", written))
         }
         Body::CopyIn(plan) => Ok(Outcome::CopyIn(Box::new(CopyInState::new(plan, run)?))),
-        Body::CopyOut(plan, options) => Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, run)?))),
+        Body::CopyOut(plan, options, table) => {
+            Ok(Outcome::CopyOut(Box::new(CopyOutState::new(plan, options, *table, run)?)))
+        }
         Body::Explain(lines) => Ok(Outcome::Written(run.plan.explain_result(lines)?, CommandTag::plain("EXPLAIN"))),
         Body::Utility(statement) => match &**statement {
             Statement::Ddl(statement) => {

@@ -444,8 +444,8 @@ impl CopyOut {
     /// The layout of the data.
     pub fn format(&self) -> CopyFormat {
         match &self.run.plan.body {
-            Body::CopyOut(_, options) if options.binary => CopyFormat::Binary,
-            Body::CopyOut(_, options) if options.csv => CopyFormat::Csv,
+            Body::CopyOut(_, options, _) if options.binary => CopyFormat::Binary,
+            Body::CopyOut(_, options, _) if options.csv => CopyFormat::Csv,
             _ => CopyFormat::Text,
         }
     }
@@ -453,7 +453,7 @@ impl CopyOut {
     /// How many columns a line has.
     pub fn columns(&self) -> usize {
         match &self.run.plan.body {
-            Body::CopyOut(plan, _) => plan.columns.len(),
+            Body::CopyOut(plan, ..) => plan.columns.len(),
             _ => 0,
         }
     }
@@ -469,7 +469,7 @@ impl CopyOut {
             }
             let (run, state) = (&self.run, &mut self.state);
             let work = async |open: &mut OpenTransaction| {
-                let Body::CopyOut(plan, options) = &run.plan.body else {
+                let Body::CopyOut(plan, options, _) = &run.plan.body else {
                     return Err(Error::internal("data of what is no COPY"));
                 };
                 match state.next(plan, options, run, &mut *open.transaction).await {

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
+use bytes::Bytes;
+use futures::{SinkExt as _, StreamExt as _};
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
@@ -141,6 +143,98 @@ async fn loads_into_one_empty_table_do_not_wait_for_each_other() {
     assert_eq!(reader.number("SELECT count(*) FROM t").await.unwrap(), 2 * ROWS as i64 - 1);
     assert_eq!(reader.number("SELECT count(*) FROM t WHERE n = -1").await.unwrap(), 9);
     assert_eq!(second.refused(&load(ROWS / 2, ROWS)).await, "23505");
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_gateway_shows_the_progress_of_a_copy_and_cancels_it() {
+    let grid = Grid::start().await;
+    let (mut copier, mut stranger) = (grid.session(1), grid.session(3));
+    copier.batch(&format!("{TABLE}; CREATE ROLE stranger")).await.unwrap();
+    let process_id = copier.number("SELECT pg_backend_pid()").await.unwrap();
+    let await_progress = async |columns: &str, wanted: &str| {
+        let query = format!(
+            "SELECT coalesce(string_agg(concat_ws(' ', {columns}), ';'), 'none')
+             FROM pg_stat_progress_copy WHERE pid = {process_id}"
+        );
+        eventually("the progress is shown", SETTLE, async || {
+            let shown = grid.session(2).value(&query).await?;
+            ensure!(shown == wanted, "{shown}");
+            Ok(())
+        })
+        .await;
+    };
+    let all = "relid::regclass, command, type, bytes_processed, bytes_total, tuples_processed, tuples_excluded";
+    // The driver holds back less than 4 KiB.
+    let lines = |first: u32| Bytes::from_iter((first..first + 1000).flat_map(|id| format!("{id}\n").into_bytes()));
+    for is_cancelled in [true, false] {
+        let client = copier.client().await.unwrap();
+        let mut rows = std::pin::pin!(client.copy_in("COPY t (id) FROM STDIN WHERE id % 10 <> 0").await.unwrap());
+        await_progress(all, "t COPY FROM PIPE 0 0 0 0").await;
+        rows.send(lines(1000)).await.unwrap();
+        await_progress(all, "t COPY FROM PIPE 5000 0 900 100").await;
+        rows.send(lines(2000)).await.unwrap();
+        await_progress(all, "t COPY FROM PIPE 10000 0 1800 200").await;
+        let hidden = format!("SELECT count(*) FROM pg_stat_progress_copy WHERE num_nonnulls({all}) = 0");
+        assert_eq!(stranger.number(&format!("SET ROLE stranger; {hidden}")).await.unwrap(), 1);
+        if is_cancelled {
+            grid.session(2).batch(&format!("SELECT pg_cancel_backend({process_id})")).await.unwrap();
+        }
+        let copied = rows.finish().await.map_err(|error| error.code().map(|code| code.code().to_owned()));
+        assert_eq!(copied, if is_cancelled { Err(Some("57014".to_owned())) } else { Ok(1800) });
+        await_progress(all, "none").await;
+    }
+
+    // More than the sockets hold, so that the COPY waits for its client.
+    copier.batch("UPDATE t SET v = repeat('x', 20000)").await.unwrap();
+    for (source, table) in [("t", "t"), ("(SELECT * FROM t)", "-")] {
+        let data = copier.client().await.unwrap().copy_out(&format!("COPY {source} TO STDOUT")).await.unwrap();
+        let columns = "relid::regclass, command, tuples_processed > 0, bytes_processed > 20000 * tuples_processed";
+        await_progress(columns, &format!("{table} COPY TO t t")).await;
+        assert_eq!(data.count().await, 1800);
+        await_progress(all, "none").await;
+    }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_gateway_shows_the_progress_of_a_rewrite_and_cancels_it() {
+    let grid = Grid::start().await;
+    let (mut session, mut watcher) = (grid.session(1), grid.session(2));
+    let setup = "CREATE TABLE t (id int, n int, v text);
+        CREATE FUNCTION slow(id int) RETURNS int IMMUTABLE LANGUAGE sql AS
+            'SELECT $1 FROM (SELECT CASE WHEN $1 % 50 = 0 THEN pg_sleep(0.1) END) s'";
+    session.batch(&format!("{setup}; {}", load(1, ROWS))).await.unwrap();
+    session.batch("ANALYZE t").await.unwrap();
+    let shown = "SELECT count(*) FROM pg_stat_progress_cluster";
+    // Both ways to rewrite: by sorting the stored rows, and row by row.
+    for (change, phase) in [("ADD PRIMARY KEY (id)", "%heap%"), ("ALTER n TYPE int8 USING slow(id)", "% s left")] {
+        let running = format!(
+            "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_progress_cluster WHERE relid = 't'::regclass
+             AND phase LIKE '{phase}' AND heap_tuples_written BETWEEN 1 AND heap_tuples_scanned"
+        );
+        // A rewrite may end unseen, and is then repeated.
+        let rewrite = async {
+            loop {
+                let outcome = session.batch(&format!("BEGIN; ALTER TABLE t {change}; ROLLBACK")).await;
+                if let Err(failure) = outcome {
+                    break failure;
+                }
+            }
+        };
+        let cancel = async {
+            loop {
+                watcher.number(&running).await.unwrap();
+            }
+        };
+        let cancelled = async {
+            tokio::select! { failure = rewrite => failure, never = cancel => never }
+        };
+        let failure = tokio::time::timeout(SETTLE, cancelled).await.expect("the rewrite is shown");
+        assert_eq!(failure.code(), Some("57014"), "{failure:?}");
+        session.batch("ROLLBACK").await.unwrap();
+        assert_eq!(watcher.number(shown).await.unwrap(), 0);
+    }
     grid.finish().await;
 }
 

@@ -22,8 +22,8 @@ pub enum BoundStatement {
     Merge(Box<BoundMerge>),
     /// COPY FROM STDIN.
     CopyIn(Box<CopyInPlan>),
-    /// COPY TO STDOUT.
-    CopyOut(Box<BoundQuery>, CopyOptions),
+    /// COPY TO STDOUT, with the id of its table unless it copies a query.
+    CopyOut(Box<BoundQuery>, CopyOptions, Option<u32>),
     /// A statement that the session or the catalog runs.
     Utility(Arc<Statement>),
 }

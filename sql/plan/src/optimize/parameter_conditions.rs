@@ -42,7 +42,7 @@ impl ParameterConditions<'_> {
     fn statement(&self, statement: &mut BoundStatement) {
         match statement {
             BoundStatement::Select(query) => self.query(query),
-            BoundStatement::CopyOut(query, _) => self.query(query),
+            BoundStatement::CopyOut(query, ..) => self.query(query),
             BoundStatement::Merge(merge) => self.query(&mut merge.rows),
             BoundStatement::Insert(insert) => {
                 if let BoundInsertSource::Query(query, _) = &mut insert.source {

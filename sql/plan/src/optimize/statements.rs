@@ -74,7 +74,9 @@ impl Optimizer<'_, '_> {
             BoundStatement::Change(change) => Body::Change(Box::new(self.change(*change)?)),
             BoundStatement::Merge(merge) => Body::Merge(Box::new(self.merge(*merge)?)),
             BoundStatement::CopyIn(copy) => Body::CopyIn(copy),
-            BoundStatement::CopyOut(query, options) => Body::CopyOut(Box::new(self.query(*query, None)?), options),
+            BoundStatement::CopyOut(query, options, table) => {
+                Body::CopyOut(Box::new(self.query(*query, None)?), options, table)
+            }
             BoundStatement::Utility(statement) => Body::Utility(statement),
         })
     }

@@ -47,8 +47,8 @@ pub enum Body {
     Merge(Box<MergePlan>),
     /// COPY FROM STDIN.
     CopyIn(Box<CopyInPlan>),
-    /// COPY TO STDOUT.
-    CopyOut(Box<SelectPlan>, crate::format::copy::CopyOptions),
+    /// COPY TO STDOUT, with the id of its table unless it copies a query.
+    CopyOut(Box<SelectPlan>, crate::format::copy::CopyOptions, Option<u32>),
     /// EXPLAIN without ANALYZE: its rows.
     Explain(Vec<String>),
     /// Nothing to plan: the session or the catalog does it.

@@ -12,7 +12,9 @@ use crate::parse::privileges::ObjectKind;
 use crate::session_registry::{Lock, SessionDefault};
 use crate::settings::SettingsSnapshot;
 use crate::statistics::advice::PlacementAdvice;
-use crate::statistics::{DatabaseCounters, SessionActivity, SessionEncryption, StatementStats, TableCounters};
+use crate::statistics::{
+    DatabaseCounters, SessionActivity, SessionEncryption, SessionProgress, StatementStats, TableCounters,
+};
 use crate::storage::{Epoch, ReplicaInfo};
 use crate::types::Type;
 use crate::value::Value;
@@ -57,6 +59,7 @@ pub trait Gateways {
         self.sessions()
     }
     fn encryption(&self) -> Result<Vec<SessionEncryption>, Error>;
+    fn progress(&self) -> Result<Vec<SessionProgress>, Error>;
     /// The settings of ALTER DATABASE and ALTER ROLE.
     fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
     fn locks(&self) -> Result<Vec<Lock>, Error>;

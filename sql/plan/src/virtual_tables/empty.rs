@@ -99,13 +99,6 @@ pub(super) static TABLES: &[Definition] = &[
          tablespaces_streamed int8",
     ),
     catalog(
-        "pg_stat_progress_cluster",
-        12307,
-        "pid int4, datid oid, datname name, relid oid, command text, phase text, cluster_index_relid oid, \
-         heap_tuples_scanned int8, heap_tuples_written int8, heap_blks_total int8, heap_blks_scanned int8, \
-         index_rebuild_count int8",
-    ),
-    catalog(
         "pg_stat_progress_vacuum",
         12302,
         "pid int4, datid oid, datname name, relid oid, phase text, heap_blks_total int8, heap_blks_scanned int8, \

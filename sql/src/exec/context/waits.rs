@@ -31,6 +31,7 @@ pub(crate) enum Request {
     Sessions,
     GridSessions,
     Encryption,
+    Progress,
     SessionDefaults,
     Locks,
     Statements,

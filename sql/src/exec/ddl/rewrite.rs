@@ -1,6 +1,7 @@
 //! Rewrites all rows of a table under new storage ids, when their keys or the on-disk format of a column change.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::Editor;
 use crate::cancel::yield_now;
@@ -14,6 +15,7 @@ use crate::exec::query::evaluate::StoredEvaluator;
 use crate::key;
 use crate::logical::expression::Expr;
 use crate::logical::target::codec;
+use crate::statistics::{Progress, RewriteProgress};
 use crate::storage::{BuildSize, Placement, Scan, StoredRow};
 use crate::table_statistics::Purpose;
 use crate::value::Value;
@@ -79,12 +81,29 @@ impl Editor<'_> {
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();
+        let statistics = &self.context.database.gateways().session_registry().table_statistics;
+        let estimated_rows = statistics.rows_without_refresh(old.storage_id).map_or(0, |rows| rows as u64);
+        let progress = RewriteProgress { table: old.id, estimated_rows, ..RewriteProgress::default() };
+        self.rewriting = Some((progress, Instant::now()));
+        self.report_rewritten(0, 0);
         let copied = if changed.is_empty() && only_gains_key(&old, &table) {
             Box::pin(self.rekey_rows(&old, &table)).await
         } else {
             Box::pin(self.copy_rows(&old, &table, changed)).await
         };
+        self.rewriting = None;
+        self.context.session_state.coordination.registry_entry.activity().set_progress(None);
         copied.map_err(|error| reword_for_existing_row(&table, error))
+    }
+
+    /// Adds rows to those that `pg_stat_progress_cluster` shows. Does nothing outside a rewrite.
+    fn report_rewritten(&mut self, read: usize, written: usize) {
+        let Some((progress, began)) = &mut self.rewriting else { return };
+        progress.rows_read += read as u64;
+        progress.rows_written += written as u64;
+        progress.elapsed = began.elapsed();
+        let entry = &self.context.session_state.coordination.registry_entry;
+        entry.activity().set_progress(Some(Progress::Rewrite(*progress)));
     }
 
     /// Starts a [`Build`] that rewrites one column online. `new` is the table's definition once the build has finished.
@@ -128,9 +147,11 @@ impl Editor<'_> {
     /// Writes the records of a sort in key order, and leaves it empty.
     pub(super) async fn write_sorted(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
         while let Some(chunk) = sort.next_chunk()? {
+            let count = chunk.len();
             for record in chunk {
                 self.transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?;
             }
+            self.report_rewritten(0, count);
             yield_now().await;
         }
         Ok(())
@@ -145,6 +166,7 @@ impl Editor<'_> {
         self.block_writers(old).await?;
         let mut pages = Scan::of_all(old, old.storage_id).pages();
         while let Some(page) = pages.next(self.transaction).await? {
+            self.report_rewritten(page.len(), 0);
             for StoredRow { value, .. } in page {
                 values.clear();
                 codec.decode_columns(&value, new.key_columns(), &mut values)?;
@@ -154,6 +176,7 @@ impl Editor<'_> {
                 }
                 if value.len() > SHORT_ROW_BYTES {
                     writer.change(None, Some(&mut codec.decode(&value)?), &as_owner, self.transaction).await?;
+                    self.report_rewritten(0, 1);
                     continue;
                 }
                 let key = key::encode_key(new.storage_id, &values)?;
@@ -175,6 +198,8 @@ impl Editor<'_> {
         let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?, changed.is_empty());
         let (mut rows, mut evaluator) = (self.rows_with_writers_blocked(old).await?, StoredEvaluator::default());
         while let Some(page) = rows.next(self.transaction).await? {
+            let count = page.len();
+            self.report_rewritten(count, 0);
             for found in page {
                 let mut row = found.row.clone();
                 row.resize(new.columns.len(), Value::Null);
@@ -183,6 +208,7 @@ impl Editor<'_> {
                 }
                 writer.change(None, Some(&mut row), &as_owner, self.transaction).await?;
             }
+            self.report_rewritten(0, count);
         }
         writer.finish(&as_owner, self.transaction).await
     }

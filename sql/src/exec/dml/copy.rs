@@ -21,8 +21,14 @@ use crate::logical::statement::CopyInPlan;
 use crate::parse::ddl::TriggerEvent;
 use crate::physical::select::SelectPlan;
 use crate::response::Column;
+use crate::statistics::{CopyProgress, Progress};
 use crate::storage::{Isolation, Transaction};
 use crate::value::{Row, Value};
+
+/// Shows the progress in `pg_stat_progress_copy`.
+fn report(progress: CopyProgress, run: &Run) {
+    run.context.session_state.coordination.registry_entry.activity().set_progress(Some(Progress::Copy(progress)));
+}
 
 /// A COPY FROM in progress.
 pub struct CopyInState {
@@ -36,7 +42,7 @@ pub struct CopyInState {
     triggers: Option<Box<Triggers>>,
     /// Replaces `writer` and `triggers` if the table is partitioned.
     partitions: Option<Box<PartitionWriter>>,
-    rows: u64,
+    progress: CopyProgress,
     since_yield: usize,
 }
 
@@ -75,6 +81,8 @@ impl CopyInState {
         if !has_effects && triggers.as_ref().is_some_and(|triggers| triggers.need_changed_rows()) {
             writer.check_all_keys();
         }
+        let progress = CopyProgress { table: plan.target.table.id, is_load: true, ..CopyProgress::default() };
+        report(progress, run);
         Ok(CopyInState {
             input: CopyInput::new(plan, &run.context.format),
             writer,
@@ -83,7 +91,7 @@ impl CopyInState {
             has_effects,
             triggers,
             partitions,
-            rows: 0,
+            progress,
             since_yield: 0,
         })
     }
@@ -101,14 +109,17 @@ impl CopyInState {
     ) -> Result<(), Error> {
         self.begin(run, transaction).await?;
         self.input.push(data);
+        self.progress.bytes += data.len() as u64;
         while let Some(mut row) = self.row(plan, run, false)? {
             self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
             self.since_yield += 1;
             if self.since_yield >= crate::exec::rows::BATCH_ROWS {
                 self.since_yield = 0;
+                report(self.progress, run);
                 crate::cancel::yield_now().await;
             }
         }
+        report(self.progress, run);
         Ok(())
     }
 
@@ -133,7 +144,7 @@ impl CopyInState {
         }
         end.finish(run, transaction).await?;
         self.input.report_skipped(plan, &run.context);
-        Ok(self.rows)
+        Ok(self.progress.rows)
     }
 
     /// Fires the BEFORE STATEMENT triggers on the first call.
@@ -161,18 +172,19 @@ impl CopyInState {
         if let Some(filter) = &plan.filter
             && !Box::pin(evaluate::values(std::slice::from_ref(filter), row, run, transaction)).await?[0].is_true()?
         {
+            self.progress.excluded_rows += 1;
             return Ok(());
         }
         if let Some(partitions) = &mut self.partitions {
             let is_written = Box::pin(partitions.copy_row(std::mem::take(row), self.has_effects, run, transaction));
-            self.rows += u64::from(is_written.await?);
+            self.progress.rows += u64::from(is_written.await?);
             return Ok(());
         }
         if let Some(triggers) = &self.triggers
             && !Box::pin(triggers.before_row(None, Some(&mut *row), run, transaction)).await?
         {
             // As in PostgreSQL, a row copied into a view is counted even if the trigger returns NULL.
-            self.rows += u64::from(triggers.are_instead_of());
+            self.progress.rows += u64::from(triggers.are_instead_of());
             return Ok(());
         }
         if plan.target.table.has_storage() {
@@ -186,7 +198,7 @@ impl CopyInState {
         if let Some(triggers) = &mut self.triggers {
             Box::pin(triggers.after_row(None, Some(&row[..]), run, transaction)).await?;
         }
-        self.rows += 1;
+        self.progress.rows += 1;
         Ok(())
     }
 
@@ -249,28 +261,30 @@ pub struct CopyOutState {
     /// FORCE_QUOTE for each column.
     quoted: Vec<bool>,
     is_finished: bool,
-    rows: u64,
+    progress: CopyProgress,
 }
 
 impl CopyOutState {
-    /// Starts a COPY TO.
+    /// Starts a COPY TO. `table` is the id of the table that it names instead of a query.
     ///
     /// # Errors
     /// As [`SelectStream::new`].
-    pub fn new(plan: &SelectPlan, options: &CopyOptions, run: &Run) -> Result<CopyOutState, Error> {
+    pub fn new(plan: &SelectPlan, options: &CopyOptions, table: Option<u32>, run: &Run) -> Result<CopyOutState, Error> {
         let is_quoted = |column: &Column| options.force_quote_all || options.force_quote.contains(&column.name);
+        let progress = CopyProgress { table: table.unwrap_or(0), ..CopyProgress::default() };
+        report(progress, run);
         Ok(CopyOutState {
             stream: SelectStream::new(plan, run)?,
             header_due: options.header || options.binary,
             quoted: plan.columns.iter().map(is_quoted).collect(),
             is_finished: false,
-            rows: 0,
+            progress,
         })
     }
 
     /// The number of rows returned so far.
     pub fn rows(&self) -> u64 {
-        self.rows
+        self.progress.rows
     }
 
     /// The next lines; `None` at the end.
@@ -303,7 +317,7 @@ impl CopyOutState {
                 lines.end_line(charset)?;
             }
         }
-        self.rows += rows.as_ref().map_or(0, |rows| rows.len() as u64);
+        self.progress.rows += rows.as_ref().map_or(0, |rows| rows.len() as u64);
         self.is_finished = rows.is_none();
         match rows {
             Some(rows) if options.binary => {
@@ -316,6 +330,8 @@ impl CopyOutState {
             }
             None => {}
         }
+        self.progress.bytes += lines.data.len() as u64;
+        report(self.progress, run);
         Ok((!lines.ends.is_empty()).then_some(lines))
     }
 

@@ -34,7 +34,7 @@ pub(crate) fn bind_copy(binder: &mut Binder<'_>, copy: &Copy) -> Result<BoundSta
     };
     let copied: Vec<_> = query.columns.iter().map(|column| &*column.name).collect();
     check_forced_columns(options, table.as_deref(), &copied)?;
-    Ok(BoundStatement::CopyOut(Box::new(query), options.clone()))
+    Ok(BoundStatement::CopyOut(Box::new(query), options.clone(), table.map(|table| table.id)))
 }
 
 fn check_forced_columns(options: &CopyOptions, table: Option<&Table>, copied: &[&str]) -> Result<(), Error> {
