@@ -9,6 +9,7 @@ use super::partition_writer::PartitionWriter;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::statement_end::StatementEnd;
 use super::triggers::Triggers;
+use crate::cancel::check_interrupt;
 use crate::cast::with_object_names;
 use crate::error::Error;
 use crate::exec::context::StatementContext;
@@ -107,6 +108,8 @@ impl CopyInState {
         transaction: &mut dyn Transaction,
         data: &[u8],
     ) -> Result<(), Error> {
+        // A cancel request or a timeout may have come while the session waited for this chunk.
+        check_interrupt()?;
         self.begin(run, transaction).await?;
         self.input.push(data);
         self.progress.bytes += data.len() as u64;
@@ -133,6 +136,7 @@ impl CopyInState {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<u64, Error> {
+        check_interrupt()?;
         self.begin(run, transaction).await?;
         if let Some(mut row) = self.row(plan, run, true)? {
             self.write(&mut row, plan, run, transaction).await.map_err(|error| self.in_context(plan, error))?;
