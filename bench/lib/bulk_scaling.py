@@ -29,6 +29,8 @@ CROSSING_SETS = {
 TARGET_STEPS = ("Co-located join", "CREATE INDEX", "Restore")
 # An idle grid of twelve instances is not quiet by the usual measure, so a step ends at this multiple of its idle cost.
 IDLE_FACTOR = 1.5
+# For this long after a query, any write makes the gateway refresh the statistics of the query's tables.
+STATISTICS_IN_USE_SECONDS = 60
 
 
 @dataclass(frozen=True)
@@ -97,6 +99,7 @@ def measure(grid: LocalGrid, rows: Path) -> tuple[dict[str, Cost], str]:
     result = grid.sql(bulk.JOIN)
     settle(grid, idle)
     costs = {"Co-located join": cost(lambda: grid.sql(bulk.JOIN), JOIN_RUNS)}
+    time.sleep(STATISTICS_IN_USE_SECONDS)
     costs["CREATE INDEX"] = cost(lambda: grid.sql(bulk.INDEX))
     for command in (f"dbBackup bench -to {backup}", "dbUnload bench -force -wait", "dbDestroy bench -wait"):
         grid.admin(command)
