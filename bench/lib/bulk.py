@@ -42,6 +42,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--baseline", metavar="BINARY", help="measure this program too")
     parser.add_argument("--rows", type=peers.positive, default=2_000_000, metavar="N", help="of each table")
     parser.add_argument("--short", action="store_true", help="a tenth of the rows")
+    parser.add_argument("--keyless", action="store_true", help="only the COPY without a key, and ADD PRIMARY KEY")
     parser.add_argument("--base-port", type=int, default=15000, metavar="N", help="search for free ports from here")
     return parser.parse_args()
 
@@ -67,15 +68,18 @@ def schema(is_grid: bool) -> str:
         CREATE TABLE keyless (LIKE orders)"""
 
 
-def steps(folder: Path) -> list[Step]:
-    return [
+def steps(folder: Path, only_keyless: bool) -> list[Step]:
+    keyed = [
         Step("COPY of orders", f"\\copy orders FROM '{folder}/orders'", 1.3),
         Step("COPY of items", f"\\copy items FROM '{folder}/items'", 1.3),
         Step("Co-located join", JOIN, 1, writes=False),
         Step("CREATE INDEX", INDEX, 2),
+    ]
+    keyless = [
         Step("COPY without a key", f"\\copy keyless FROM '{folder}/orders'"),
         Step("ADD PRIMARY KEY", "ALTER TABLE keyless ADD PRIMARY KEY (id)"),
     ]
+    return keyless if only_keyless else keyed + keyless
 
 
 def settle(server: servers.Server, step: Step) -> None:
@@ -121,7 +125,7 @@ def benchmark() -> bool:
         # Under root, PostgreSQL runs as another user.
         os.chmod(folder, 0o755)
         write_rows(Path(folder), rows)
-        work, memory = steps(Path(folder)), servers.EQUAL_CACHE_MEMORY_LIMIT_MIB
+        work, memory = steps(Path(folder), arguments.keyless), servers.EQUAL_CACHE_MEMORY_LIMIT_MIB
         measured: dict[str, servers.Postgres | servers.Quorate] = {"PostgreSQL": servers.Postgres(f"{folder}/postgres")}
         for name, program in (("Quorate", arguments.quorate), ("Baseline", arguments.baseline)):
             if program:
