@@ -178,7 +178,7 @@ async fn several_leaders_copy_the_moving_slots_of_a_large_table() {
     grid.finish().await;
 }
 
-/// A sample costs the same in any grid, so one for each instance would keep a build from getting faster with more hosts.
+/// A sample costs the same in any grid, so one for each instance would limit the gain from more hosts.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_leaders_of_a_divided_build_do_not_sample_its_table() {
     let grid = unreplicated_grid().await;
