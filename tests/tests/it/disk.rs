@@ -249,12 +249,16 @@ mod long {
         await_verdict(&grid, "healthy").await;
         let mut builder = grid.session(3);
         must(&mut builder, "ANALYZE t").await;
+        // A compaction may have freed enough for the builds since.
+        leave(300);
         let refusal = builder.batch("CREATE UNIQUE INDEX ON t (v) INCLUDE (v)").await.unwrap_err();
         assert!(refusal.to_string().contains("not enough disk space to index"), "{refusal}");
         for copy in ["ALTER TABLE t DUPLICATE", "BEGIN; ALTER TABLE t DUPLICATE"] {
             let refusal = grid.session(3).batch(copy).await.unwrap_err();
             assert!(refusal.to_string().contains("not enough disk space to index or rewrite"), "{refusal}");
         }
+        // A compaction takes about 70 MiB while it runs.
+        leave(350);
         must(&mut builder, "BEGIN; ALTER TABLE t ALTER v TYPE int USING length(v); ROLLBACK").await;
         must(&mut builder, "CREATE UNIQUE INDEX small ON t (left(v, 16)); DROP INDEX small").await;
 
