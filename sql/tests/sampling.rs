@@ -207,11 +207,12 @@ fn automatic() -> Origin {
 }
 
 #[test]
-fn a_row_count_that_is_used_once_requests_only_a_first_sample() {
+fn a_scan_requests_a_sample_only_if_the_row_count_is_missing_or_far_too_low() {
     let cache = StatisticsCache::default();
-    assert_eq!((cache.rows_without_refresh(7), cache.take_requests()), (None, vec![(7, Purpose::Display)]));
+    assert_eq!((cache.rows_for_scan(7, 0), cache.take_requests()), (None, vec![(7, Purpose::Display)]));
     cache.store(7, with_rows(1000.0), automatic());
-    assert_eq!((cache.rows_without_refresh(7), cache.take_requests()), (Some(1000.0), vec![]));
+    assert_eq!((cache.rows_for_scan(7, 1500), cache.take_requests()), (Some(1000.0), vec![]));
+    assert_eq!((cache.rows_for_scan(7, 2500), cache.take_requests()), (Some(1000.0), vec![(7, Purpose::Display)]));
 }
 
 #[test]

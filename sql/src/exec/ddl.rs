@@ -47,7 +47,6 @@ mod user_types;
 mod views;
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use quorate_levels::Feature;
 
@@ -64,7 +63,6 @@ use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 use crate::physical::access::Access;
 use crate::response::Notice;
-use crate::statistics::RewriteProgress;
 use crate::storage::{Declarations, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
 /// Runs a DDL statement. `single_statement` means that it is alone in its transaction. Returns the build that has to
@@ -181,8 +179,8 @@ struct Editor<'a> {
     /// The table that this statement creates, and that therefore has no rows.
     created: Option<u32>,
     build: Option<Build>,
-    /// The rewrite that is running, and when it began.
-    rewriting: Option<(RewriteProgress, Instant)>,
+    /// The rewrite that is running.
+    rewriting: Option<rewrite::Rewriting>,
 }
 
 impl Editor<'_> {

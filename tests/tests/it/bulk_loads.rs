@@ -235,6 +235,8 @@ async fn another_gateway_shows_the_progress_of_a_rewrite_and_cancels_it() {
         session.batch("ROLLBACK").await.unwrap();
         assert_eq!(watcher.number(shown).await.unwrap(), 0);
     }
+    let finished = format!("DO $$ BEGIN ALTER TABLE t ADD PRIMARY KEY (id); ASSERT ({shown}) = 0; END $$");
+    session.batch(&finished).await.unwrap();
     grid.finish().await;
 }
 

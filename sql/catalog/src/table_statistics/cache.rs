@@ -111,11 +111,12 @@ impl StatisticsCache {
         request(self.write().entry(storage_id).or_default())
     }
 
-    /// The estimated rows, for a caller that uses them once, and so would gain nothing from a later refresh. Requests a
-    /// sample only if there is no estimate.
-    pub fn rows_without_refresh(&self, storage_id: u32) -> Option<f64> {
+    /// The estimated rows, for a caller that is reading the whole table and has seen `rows_seen` of them. Requests a
+    /// sample only if there is no estimate, or if that number shows it to be far too low.
+    pub fn rows_for_scan(&self, storage_id: u32, rows_seen: u64) -> Option<f64> {
         let known = self.read().get(&storage_id).and_then(|entry| entry.statistics.clone());
-        known.or_else(|| self.get(storage_id, Purpose::Display)).map(|statistics| statistics.rows)
+        let plausible = known.filter(|statistics| rows_seen as f64 <= 2.0 * statistics.rows);
+        plausible.or_else(|| self.get(storage_id, Purpose::Display)).map(|statistics| statistics.rows)
     }
 
     /// Stores the estimates from a new sample, and sets their generation and history.

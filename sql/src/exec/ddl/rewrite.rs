@@ -39,6 +39,14 @@ fn only_gains_key(old: &Table, new: &Table) -> bool {
         && old.columns.iter().zip(&new.columns).enumerate().all(is_same)
 }
 
+/// A rewrite in progress.
+pub(super) struct Rewriting {
+    progress: RewriteProgress,
+    began: Instant,
+    /// The storage id whose statistics estimate the rows. A temporary table has none.
+    sampled: Option<u32>,
+}
+
 impl Editor<'_> {
     /// Gives a table and its indexes new, empty storage. The indexes then count as complete.
     pub(super) async fn renew_storage(&mut self, table: &mut Table) -> Result<(), Error> {
@@ -81,10 +89,9 @@ impl Editor<'_> {
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();
-        let statistics = &self.context.database.gateways().session_registry().table_statistics;
-        let estimated_rows = statistics.rows_without_refresh(old.storage_id).map_or(0, |rows| rows as u64);
-        let progress = RewriteProgress { table: old.id, estimated_rows, ..RewriteProgress::default() };
-        self.rewriting = Some((progress, Instant::now()));
+        let progress = RewriteProgress { table: old.id, ..RewriteProgress::default() };
+        let sampled = (!old.is_temporary()).then_some(old.storage_id);
+        self.rewriting = Some(Rewriting { progress, began: Instant::now(), sampled });
         self.report_rewritten(0, 0);
         let copied = if changed.is_empty() && only_gains_key(&old, &table) {
             Box::pin(self.rekey_rows(&old, &table)).await
@@ -98,8 +105,15 @@ impl Editor<'_> {
 
     /// Adds rows to those that `pg_stat_progress_cluster` shows. Does nothing outside a rewrite.
     fn report_rewritten(&mut self, read: usize, written: usize) {
-        let Some((progress, began)) = &mut self.rewriting else { return };
+        let Some(Rewriting { progress, began, sampled }) = &mut self.rewriting else { return };
+        // The wait for writers says nothing about the rate.
+        if progress.rows_read == 0 {
+            *began = Instant::now();
+        }
         progress.rows_read += read as u64;
+        let statistics = &self.context.database.gateways().session_registry().table_statistics;
+        let estimate = sampled.and_then(|storage_id| statistics.rows_for_scan(storage_id, progress.rows_read));
+        progress.estimated_rows = estimate.map_or(0, |rows| rows as u64);
         progress.rows_written += written as u64;
         progress.elapsed = began.elapsed();
         let entry = &self.context.session_state.coordination.registry_entry;

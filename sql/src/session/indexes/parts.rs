@@ -107,6 +107,11 @@ impl Driver<'_> {
             self.reset_count();
             Positions { parts: vec![Position::default(); division.sources.len()], layout: division.layout.clone() }
         });
+        // Only readers check their disks, and this instance may lead no set. So check its disk too.
+        match self.build.check_space(self.context).await {
+            Err(error) if !is_retryable_step(&error) => return Err(error),
+            _ => {}
+        }
         let (passes, context, timer) = (self.passes.clone(), self.context, self.timer);
         let work = async {
             match division.crosses_sets {

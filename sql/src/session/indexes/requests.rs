@@ -96,15 +96,22 @@ pub(super) struct RemotePass {
     spec: Option<PassSpec>,
     /// That of the table's rows.
     storage_id: u32,
+    /// As last reported.
+    rows_done: u64,
 }
 
 impl RemotePass {
     pub(super) async fn step(&mut self, gateways: &dyn Gateways) -> Option<Response> {
-        let estimated_rows = gateways.session_registry().table_statistics.rows_without_refresh(self.storage_id);
+        let estimated_rows =
+            gateways.session_registry().table_statistics.rows_for_scan(self.storage_id, self.rows_done);
         let request =
             Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take(), estimated_rows };
         self.requests += 1;
-        request.send(gateways, self.address.gateway).await
+        let response = request.send(gateways, self.address.gateway).await?;
+        if let Response::Worked { rows_done, .. } = response {
+            self.rows_done = rows_done;
+        }
+        Some(response)
     }
 }
 
@@ -117,7 +124,7 @@ impl LivePasses {
     pub(super) fn add(&self, gateway: u32, spec: PassSpec, storage_id: u32) -> RemotePass {
         let address = Arc::new(PassAddress { gateway, id: rand::random() });
         self.0.lock().push(Arc::downgrade(&address));
-        RemotePass { address, requests: 0, spec: Some(spec), storage_id }
+        RemotePass { address, requests: 0, spec: Some(spec), storage_id, rows_done: 0 }
     }
 
     /// Keeps the passes alive while they get no other request, as when the session waits for a row lock.

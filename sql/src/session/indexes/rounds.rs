@@ -16,11 +16,11 @@ use futures::StreamExt as _;
 use futures::future::{Either, join_all, select};
 use futures::stream::FuturesUnordered;
 
+use super::REPORT_EVERY;
 use super::bulk::{Driver, PassEnd};
 use super::parts::{Attempts, Positions};
 use super::pass::Role;
 use super::requests::RemotePass;
-use super::{REPORT_EVERY, is_retryable_step};
 use crate::error::Error;
 use crate::exec::maintenance::index_build::Division;
 
@@ -35,11 +35,6 @@ type PassEnds = Vec<(u64, Option<Bytes>)>;
 
 impl Driver<'_> {
     pub(super) async fn run_rounds(&mut self, division: &Division, mut positions: Positions) -> Result<PassEnd, Error> {
-        // Only readers check their disks, and a table at home has one reader. So check this instance's disk too.
-        match self.build.check_space(self.context).await {
-            Err(error) if !is_retryable_step(&error) => return Err(error),
-            _ => {}
-        }
         let mut attempts = Attempts::FIRST;
         while !positions.incomplete().is_empty() {
             if let Some(delay) = attempts.delay() {

@@ -86,8 +86,10 @@ enum RowEstimate {
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
     scan: Scan,
-    /// Whether the disk space is still to be checked, which needs a page and the table's statistics.
+    /// Whether the disk space is checked, which needs a page and the table's statistics.
     checks_space: bool,
+    /// The estimate of the last check. The check is repeated if the estimate doubles.
+    checked_rows: f64,
     row_estimate: RowEstimate,
     context: StatementContext,
     output: Output,
@@ -193,6 +195,7 @@ impl Build {
             scan,
             // Later passes would count the entries that are already written.
             checks_space: (self.process_id > 0 || is_automatic) && self.rows_done == 0 && runs_max == usize::MAX,
+            checked_rows: 0.0,
             row_estimate: RowEstimate::OwnStatistics,
             context,
             output,
@@ -304,11 +307,12 @@ impl BulkLoad {
         let statistics = &self.context.database.gateways().session_registry().table_statistics;
         if (self.checks_space && row_bytes > 0 && !is_partial)
             && let Some(estimated_rows) = match self.row_estimate {
-                RowEstimate::OwnStatistics => statistics.rows_without_refresh(table.storage_id),
+                RowEstimate::OwnStatistics => statistics.rows_for_scan(table.storage_id, self.rows),
                 RowEstimate::Received(rows) => rows,
             }
+            && estimated_rows > 2.0 * self.checked_rows
         {
-            self.checks_space = false;
+            self.checked_rows = estimated_rows;
             let per = |count: f64| entry_bytes as f64 / count;
             let size = BuildSize { ratio: per(row_bytes as f64), bytes: per(rows as f64) * estimated_rows };
             transaction.index_builds().require_space(table, &self.destination, size)?;
