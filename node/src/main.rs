@@ -1,6 +1,7 @@
 //! `quorate`: starts an instance, a supervisor, a demo or the SQL prompt; creates certificates; checks configurations.
 
 mod cpp_allocator;
+mod opaque_allocator;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::Write as _;
@@ -9,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser as _;
-use quorate_budget::CountingAllocator;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigArgs, ConfigError};
 use quorate_node::logging::Log;
@@ -20,8 +20,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, reload};
 
+use crate::opaque_allocator::OpaqueAllocator;
+
 #[global_allocator]
-static ALLOCATOR: CountingAllocator = CountingAllocator;
+static ALLOCATOR: OpaqueAllocator = OpaqueAllocator;
 
 /// How long the remaining tasks may take to finish their current step after the instance has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
