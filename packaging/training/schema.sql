@@ -12,7 +12,7 @@ CREATE TABLE books (
 ) :clause;
 CREATE TABLE loans (
     id bigserial PRIMARY KEY,
-    shelf integer NOT NULL,
+    shelf integer NOT NULL REFERENCES shelves,
     book integer NOT NULL,
     reader integer NOT NULL,
     lent_at timestamptz NOT NULL DEFAULT now(),
