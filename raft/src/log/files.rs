@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::DB;
 
-use super::torn_write;
+use super::{blobs, torn_write};
 
 /// A file or directory of the log that the instance would not find after a restart.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -119,7 +119,8 @@ pub(super) fn missing_file(db: &DB) -> Option<PathBuf> {
         let current = db.path().join("CURRENT");
         let manifest = fs::read_to_string(&current).ok().map(|name| name.trim_end().to_owned());
         let tables = db.live_files().unwrap_or_default().into_iter().map(|file| file.name);
-        let named = manifest.into_iter().chain(tables).map(|name| db.path().join(name.trim_start_matches('/')));
+        let names = manifest.into_iter().chain(tables).chain(blobs::file_names(db));
+        let named = names.map(|name| db.path().join(name.trim_start_matches('/')));
         [current].into_iter().chain(named).collect::<Vec<_>>()
     };
     // A compaction may have deleted the file since it was listed; then it is no longer listed.

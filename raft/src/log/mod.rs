@@ -15,6 +15,7 @@
 //! the process through [`crate::fatal()`], because a replica that cannot trust its log must not continue. The process
 //! also aborts if the log's files are removed (see `files`).
 
+mod blobs;
 mod damage;
 mod files;
 mod group;

@@ -28,7 +28,7 @@ use rocksdb::{
 
 use super::group::{GroupLog, GroupState};
 use super::writer::{Operation, Priority, Writer};
-use super::{damage, files, lease_marker, torn_write, unsynced};
+use super::{blobs, damage, files, lease_marker, torn_write, unsynced};
 use crate::codec::{self, EncodedLogId, EncodedVote};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
@@ -123,6 +123,7 @@ impl LogStore {
     pub fn open(path: &Path, options: LogOptions) -> Result<Arc<Self>, io::Error> {
         // Evict the blocks of deleted files at once. Otherwise they stay in the cache until it is full.
         let db_options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
+        let db_options = db_options.and_then(|options| blobs::enable(options, LZ4_ACCELERATION));
         let mut db_options = db_options.map_err(|e| db_error(path, "configure the log", e))?;
         db_options.create_if_missing(true);
         db_options.set_write_buffer_size(options.write_buffer);
@@ -170,6 +171,10 @@ impl LogStore {
             (opened, _) => opened,
         };
         let db = db.map_err(|e| db_error(path, "open the log", e))?;
+        // RocksDB looks for its tables when it opens, but not for its blob files.
+        if let Some(file) = files::missing_file(&db) {
+            return Err(io::Error::other(format!("{}: open the log: {} is missing", path.display(), file.display())));
+        }
         match db.get(FORMAT_KEY).map_err(|e| db_error(path, "read the log's format", e))? {
             Some(found) if found == FORMAT => {}
             Some(found) => {
@@ -256,9 +261,9 @@ impl LogStore {
             .collect();
         let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
         let live_bytes: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
-        let total_bytes: u64 = files.iter().map(|file| file.size as u64).sum();
-        // Compact only if that frees at least a quarter. `live_bytes` omits the groups that are not loaded, which
-        // overestimates the gain, so also require that some file has tombstones.
+        let total_bytes = files.iter().map(|file| file.size as u64).sum::<u64>() + blobs::bytes_on_disk(&self.db);
+        // Compact only if that may free at least a quarter. `live_bytes` omits the groups that are not loaded and the
+        // blob files, which overestimates the gain, so also require that some file has tombstones.
         let is_due = live_bytes <= total_bytes - total_bytes / 4 && files.iter().any(|file| file.num_deletions > 0);
         if is_due && has_disk_space(live_bytes) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);

@@ -43,7 +43,7 @@ async fn submit(log: &mut GroupLog, entries: Vec<RaftEntry>) -> Flushed {
     flushed
 }
 
-async fn append(log: &mut GroupLog, entries: Vec<RaftEntry>) {
+pub(super) async fn append(log: &mut GroupLog, entries: Vec<RaftEntry>) {
     submit(log, entries).await.await.unwrap().unwrap();
 }
 

@@ -348,7 +348,8 @@ async fn an_instance_whose_scrub_finds_its_log_damaged_rebuilds_itself() {
     // Opening the log turns its WAL into a table.
     start(&mut grid);
     grid.settled().await;
-    let tables = files_in(&grid.instance(3).data().join("log"), |name| name.ends_with(".sst"));
+    let tables =
+        files_in(&grid.instance(3).data().join("log"), |name| name.ends_with(".sst") || name.ends_with(".blob"));
     damage_largest(tables, 50).unwrap();
     assert_rebuilds_itself(grid).await;
 }

@@ -133,7 +133,8 @@ impl<'a> Disk<'a> {
         let mut files = files(&self.0.join("data"))?;
         files.retain(|(path, file)| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            file.len() > 0 && (name.ends_with(".sst") || name.ends_with(".log") || name.starts_with("MANIFEST"))
+            file.len() > 0
+                && ([".sst", ".blob", ".log"].iter().any(|it| name.ends_with(it)) || name.starts_with("MANIFEST"))
         });
         let (path, metadata) = files.choose(rng).ok_or(io::ErrorKind::NotFound)?;
         let (file, at, mut byte) = (
