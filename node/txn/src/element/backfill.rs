@@ -15,7 +15,7 @@ use super::ingest::BuiltFile;
 use super::locks::OUTCOME_TIMEOUT;
 use super::read::{check_timestamp, leader};
 use super::state::{State, Wait, WaitResult};
-use super::validate::{ValidationPurpose, ValidationRequest};
+use super::validate::{StoredVersions, ValidationPurpose, ValidationRequest};
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
 use crate::protocol::{
@@ -94,7 +94,7 @@ impl ReplicaSet {
                 reads: &reads,
                 writes: &[],
                 purpose: ValidationPurpose::Committing,
-                replaced: None,
+                stored: StoredVersions::Unknown,
             };
             let propose = |state: &mut State| {
                 self.propose_unused(state, (request, file.as_ref()), &validation, staged_changes, &mut key_states)

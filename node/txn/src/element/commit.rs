@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::read::{check_timestamp, leader};
 use super::state::State;
-use super::validate::{ValidationPurpose, ValidationRequest, conflict};
+use super::validate::{StoredVersions, ValidationPurpose, ValidationRequest, conflict};
 use super::{Leader, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command, Maintenance};
@@ -152,7 +152,7 @@ impl ReplicaSet {
             reads: &reads,
             writes: &writes,
             purpose: ValidationPurpose::Committing,
-            replaced: None,
+            stored: StoredVersions::Unknown,
         };
         // Wait before reading the recorded result, because the transaction may be aborted meanwhile.
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
@@ -168,7 +168,10 @@ impl ReplicaSet {
             leader.validating_staged.insert(txn);
         }
         let replaced = if prepare.is_none() { self.read_replaced_versions(&writes)? } else { None };
-        let validation = ValidationRequest { replaced: replaced.as_ref(), ..validation };
+        let validation = ValidationRequest {
+            stored: replaced.as_ref().map_or(StoredVersions::Unknown, StoredVersions::Read),
+            ..validation
+        };
         let propose = |state: &mut State| {
             if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));

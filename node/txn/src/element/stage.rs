@@ -14,7 +14,7 @@ use super::commit::{EndsTxn, bytes_of, check_distinct, reply_for};
 use super::ingest::BuiltFile;
 use super::read::leader;
 use super::state::{State, Wait, WaitResult};
-use super::validate::{ValidationPurpose, ValidationRequest};
+use super::validate::{StoredVersions, ValidationPurpose, ValidationRequest};
 use crate::apply::BACKLOG_MAX;
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
@@ -75,7 +75,7 @@ impl ReplicaSet {
             reads: &[],
             writes: &writes,
             purpose: ValidationPurpose::Staging,
-            replaced: None,
+            stored: StoredVersions::Unknown,
         };
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
         let propose = |state: &mut State, file: Option<&BuiltFile>| {
@@ -101,6 +101,8 @@ impl ReplicaSet {
         };
         let mut checks = 1;
         let proposal = loop {
+            let stored = if file.is_some() { StoredVersions::Absent } else { StoredVersions::Unknown };
+            let validation = ValidationRequest { stored, ..validation };
             let proposed =
                 self.validate_awaiting_backfills(Some(term), &validation, |state| propose(state, file.as_ref()));
             if let Some(proposal) = proposed.await.transpose() {

@@ -37,8 +37,16 @@ pub(super) struct ValidationRequest<'a> {
     pub(super) writes: &'a [Write],
     /// Decides which conflicts count.
     pub(super) purpose: ValidationPurpose,
-    /// The newest versions of `writes`, if the caller has read them.
-    pub(super) replaced: Option<&'a ReadVersions>,
+    pub(super) stored: StoredVersions<'a>,
+}
+
+/// What the caller of a validation knows about the newest versions of its writes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum StoredVersions<'a> {
+    Unknown,
+    Read(&'a ReadVersions),
+    /// No key had a committed version. The caller checks that again under the mutex, and otherwise validates anew.
+    Absent,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +138,12 @@ impl ReplicaSet {
                 }
             }
         }
-        prefetched.duplicate = match validation.replaced {
-            Some(read) if read.as_of == prefetched.max_timestamp && !has_staged => {
+        prefetched.duplicate = match validation.stored {
+            StoredVersions::Absent => {
+                let mut own_rows = staged.iter().filter(|(.., is_row)| *is_row).map(|it| &validation.writes[it.0]);
+                own_rows.find(|write| write.insert).map(|write| write.key.clone())
+            }
+            StoredVersions::Read(read) if read.as_of == prefetched.max_timestamp && !has_staged => {
                 read.versions.first_duplicate.map(|index| validation.writes[index].key.clone())
             }
             _ => self.first_duplicate(validation.writes, &staged).map_err(failed)?,
@@ -198,7 +210,8 @@ impl ReplicaSet {
                 }
             }
         }
-        for write in validation.writes.iter().filter(|write| write.insert) {
+        let is_checked_by_caller = matches!(validation.stored, StoredVersions::Absent);
+        for write in validation.writes.iter().filter(|write| write.insert && !is_checked_by_caller) {
             if state.recent_commits.changed_since(&Span::key(write.key.clone()), prefetched.max_timestamp).is_some() {
                 return ValidationResult::Stale;
             }
@@ -260,7 +273,7 @@ impl ReplicaSet {
             reads: spans,
             writes: &[],
             purpose: ValidationPurpose::Reading,
-            replaced: None,
+            stored: StoredVersions::Unknown,
         };
         self.wait_for_early_releases(&validation).await?;
         let promise = |state: &mut State| {

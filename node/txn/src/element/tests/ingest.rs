@@ -178,6 +178,19 @@ async fn a_load_blocks_other_writers_and_leaves_no_work_after_its_commit() {
 }
 
 #[tokio::test]
+async fn a_file_of_inserts_is_refused_for_a_key_of_its_own_load_or_a_committed_one() {
+    let inserts = |numbers| Vec::from_iter(rows(numbers, "new").into_iter().map(|it| Write { insert: true, ..it }));
+    let duplicate = Err(Failure::Refused(Refusal::Duplicate { key: key(499) }));
+    let set = TestSet::with_files(options()).await;
+    set.stage_batch(1, 0, inserts(0..500)).await.unwrap();
+    assert_eq!(set.stage_batch(1, 1, inserts(499..1000)).await, duplicate);
+    set.call(Operation::Unlock { txn: id(1) }).await.unwrap();
+    set.stage_batch(2, 0, inserts(0..500)).await.unwrap();
+    set.commit_batches(2, 1, Vec::new()).await;
+    assert_eq!(set.stage_batch(3, 0, inserts(499..1000)).await, duplicate);
+}
+
+#[tokio::test]
 async fn a_load_of_two_tables_does_not_reach_into_the_table_between_them() {
     let set = TestSet::with_files(options()).await;
     set.stage_batch(1, 0, rows(10_000..30_000, "between")).await.unwrap();
