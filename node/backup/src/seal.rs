@@ -28,6 +28,8 @@ const CHECKSUM_BYTES: usize = 16;
 const LEVEL: i32 = 1;
 /// Far more than any content that is written.
 const CONTENT_MAX: u64 = 1 << 30;
+/// The most memory that is reserved on the word of an object's header.
+const RESERVED_BYTES_MAX: u64 = 16 << 20;
 
 /// Every object has a key of its own, so that one nonce serves all.
 fn key_of_object(key: &Key, salt: &[u8]) -> (LessSafeKey, Nonce) {
@@ -81,7 +83,8 @@ pub(crate) fn open(name: &str, object: &[u8], keys: &[Key]) -> Result<Vec<u8>, E
         }
         _ => return Err(Error::Newer(name.to_owned())),
     };
-    let mut content = Vec::new();
+    let claimed_bytes = zstd::zstd_safe::get_frame_content_size(body).ok().flatten().unwrap_or(0);
+    let mut content = Vec::with_capacity(claimed_bytes.min(RESERVED_BYTES_MAX) as usize);
     let decoder = zstd::stream::read::Decoder::with_buffer(body);
     decoder.and_then(|decoder| decoder.take(CONTENT_MAX).read_to_end(&mut content)).map_err(|_| damaged())?;
     Ok(content)

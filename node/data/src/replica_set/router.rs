@@ -25,7 +25,7 @@ use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, abort_on_panic};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
     Failure, LeaderCheck, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SenderVote, SetId,
-    SetReplacement, Span, Term, any_ended, is_system_key,
+    SetReplacement, Span, Term, Write, any_ended, is_system_key,
 };
 use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, SetRouter};
 use tokio::time::Instant;
@@ -459,9 +459,14 @@ impl SetRouter for Router {
 
 type DecodeError = DeserializerError<UnexpectedEnd, !>;
 
+/// The most bytes that a write takes in a request beside its key and value: two lengths and two flags.
+const WRITE_FRAMING_BYTES: usize = 10;
+
 /// Database and set, then the request and, if there is one, the sender's vote in postcard.
 fn encode(database: u32, set: SetId, request: &Request) -> Bytes {
-    let mut head = Vec::with_capacity(256);
+    // A large buffer that grows is copied into fresh pages several times.
+    let size = |write: &Write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_FRAMING_BYTES;
+    let mut head = Vec::with_capacity(256 + request.operation.bulk_writes().iter().map(size).sum::<usize>());
     head.put_u32(database);
     head.put_u32(set);
     let bytes = match &request.sender_vote {

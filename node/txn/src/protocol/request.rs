@@ -354,6 +354,15 @@ impl Operation {
             || matches!(self, Operation::LockKeys(request) if request.1.may_need_quorum_check(request.0.mode))
     }
 
+    /// The writes of a staged batch or a backfill, which may take megabytes. Empty for any other operation.
+    pub fn bulk_writes(&self) -> &[Write] {
+        match self {
+            Operation::Stage { writes, .. } => writes,
+            Operation::Backfill(backfill) => &backfill.writes,
+            _ => &[],
+        }
+    }
+
     /// Unwraps the commit or prepare in an [`Operation::WithRequiredLocks`]. Returns any other operation unchanged.
     pub fn without_required_locks(&self) -> &Operation {
         if let Operation::WithRequiredLocks(inner) = self { &inner.1 } else { self }
