@@ -28,7 +28,8 @@ const BATCH_BYTES_PER_TARGET: usize = 6 << 20;
 const BATCH_BYTES_MAX: usize = 48 << 20;
 /// The memory that a row of a batch takes beyond its key and value.
 const ROW_OVERHEAD: usize = 128;
-/// The longest that rows are collected. A low bandwidth thus gives small batches, and not bursts.
+/// The longest that a throttled move collects rows. A low bandwidth thus gives small batches, and not bursts. Otherwise
+/// there is no such limit: on a busy host, batches would become too small for sorted files, and make it busier still.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// A key range that one instance copies has about this many rows of one owner.
 const RANGE_ROWS: u64 = if cfg!(test) { 4 << 10 } else { 64 << 10 };
@@ -172,7 +173,7 @@ impl Mover<'_> {
         result: &mut StepResult,
     ) -> Result<Option<Batch>, TxnError> {
         let (mut batch, began) = (Batch::default(), Instant::now());
-        while !batch.is_full() && began.elapsed() < BATCH_TIME_MAX {
+        while !batch.is_full() && !(began.elapsed() >= BATCH_TIME_MAX && self.observer.is_throttling()) {
             let Some(scanned) = (if limit.is_reached(result) { None } else { scanner.next().await? }) else {
                 return Ok((!batch.writes.is_empty()).then_some(batch));
             };

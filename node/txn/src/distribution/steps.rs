@@ -1,7 +1,7 @@
 //! Divides the counting, copying and purging of a large extent among the instances that lead the sets.
 //!
-//! A *step* is about a second of that work on a key range. It keeps no state, and each of its writes checks the map, so
-//! any instance may run it, even twice or late. A step that another instance does not complete is run by the mover.
+//! A *step* is at most a few seconds of that work on a key range. It keeps no state, and each of its writes checks the
+//! map, so any instance may run it, even twice or late. The mover runs a step that another instance does not complete.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,6 +20,8 @@ use crate::coordinator::{Coordinator, Options, TxnError};
 use crate::protocol::SetId;
 
 const STEP_TIME: Duration = Duration::from_secs(1);
+/// The end of a step also ends its batch, which should fill a sorted file even on a busy host.
+const COPY_STEP_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Work {
@@ -182,7 +184,8 @@ impl Mover<'_> {
         work: Work,
         range: &KeyRange,
     ) -> Result<StepResult, TxnError> {
-        let limit = Limit { until: Some(Instant::now() + STEP_TIME), ..Limit::NONE };
+        let time = if matches!(work, Work::Copy { .. }) { COPY_STEP_TIME } else { STEP_TIME };
+        let limit = Limit { until: Some(Instant::now() + time), ..Limit::NONE };
         match work {
             Work::Count(set, scanned) => self.count_range(stored, slot_of, &[set], (range, scanned), limit).await,
             Work::Copy { targets_are_new } => self.copy_range(stored, slot_of, targets_are_new, range, limit).await,

@@ -129,6 +129,43 @@ fn a_large_extent_is_copied_and_purged_in_steps_although_responses_are_lost() {
     });
 }
 
+/// Makes each copied page take long, as on a busy host, and records how many rows the target has by then.
+struct SlowPages<'a> {
+    manager: &'a Manager,
+    target: SetId,
+    arrived: Mutex<Vec<usize>>,
+}
+
+#[async_trait]
+impl MoveObserver for SlowPages<'_> {
+    fn enter_phase(&self, _: Phase) {}
+
+    async fn throttle(&self, _: u64, bytes: u64) {
+        if bytes > 0 {
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            let arrived = rows_in(self.manager, self.target).await.len();
+            self.arrived.lock().push(arrived);
+        }
+    }
+}
+
+#[test]
+fn a_slow_move_still_collects_one_large_batch() {
+    runtime().block_on(async {
+        let (manager, spare) = start(&SimFaults::default()).await;
+        let mut slots = [owners(&manager)[0]; SLOTS];
+        assert!(reach(&manager, &manager, 2, &slots).await);
+        let row = |row: u16| (Bytes::from([&key_of(0)[..], &row.to_be_bytes()].concat()), Some(Bytes::from("v")));
+        write(&manager, slots[0], (0..5000).map(row)).await;
+        slots[0] = spare;
+        let pages = SlowPages { manager: &manager, target: spare, arrived: Mutex::default() };
+        assert!(reach(&manager, &pages, 3, &slots).await);
+        assert_eq!(*pages.arrived.lock(), [0; 5]);
+        assert_eq!(rows_in(&manager, spare).await.len(), 5000);
+        manager.0.drivers.lock().abort_all();
+    });
+}
+
 /// Records the number of rows in each transaction of a purge.
 struct PurgeCounter {
     is_throttling: bool,
