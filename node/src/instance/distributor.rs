@@ -60,9 +60,45 @@ struct GoalTask {
 #[derive(Default)]
 struct GoalProgress {
     progress: Progress,
-    /// While rows are copied: the start of copying, shifted by the time spent paused.
-    copying_since: Option<Instant>,
+    /// Set while rows are copied or deleted.
+    timed: Option<TimedPhase>,
     throttle: Throttle,
+}
+
+/// A phase whose remaining time is estimated.
+struct TimedPhase {
+    phase: Phase,
+    /// Its start, shifted by the time spent paused.
+    since: Instant,
+    rows_done: u64,
+}
+
+impl GoalProgress {
+    fn begin_timing(&mut self, phase: Phase) {
+        // Several sets purge at once, and each announces the phase.
+        if phase == Phase::Purging && self.timed.as_ref().is_some_and(|timed| timed.phase == phase) {
+            return;
+        }
+        let is_timed = matches!(phase, Phase::Copying | Phase::Purging);
+        self.timed = is_timed.then(|| TimedPhase { phase, since: Instant::now(), rows_done: 0 });
+        self.progress.seconds_left = None;
+    }
+
+    /// Adds the rows and bytes that the current phase has copied or deleted.
+    fn add(&mut self, rows: u64, bytes: u64) {
+        let GoalProgress { progress, timed: Some(timed), .. } = self else { return };
+        timed.rows_done += rows;
+        let remaining = if timed.phase == Phase::Copying {
+            (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
+            // Rows may have been inserted since they were counted.
+            progress.rows = progress.rows.max(progress.rows_done);
+            Some(progress.rows - progress.rows_done)
+        } else {
+            // The copied rows are those to delete. Their number is unknown if another instance has copied them.
+            progress.rows_done.checked_sub(timed.rows_done)
+        };
+        progress.seconds_left = remaining.and_then(|remaining| seconds_left(timed.since, timed.rows_done, remaining));
+    }
 }
 
 /// Keeps work within a bandwidth.
@@ -263,8 +299,9 @@ impl GoalTask {
 #[async_trait]
 impl MoveObserver for GoalTask {
     fn enter_phase(&self, phase: Phase) {
-        let GoalProgress { progress, copying_since, .. } = &mut *self.goal_progress.lock();
-        (*copying_since, progress.seconds_left) = ((phase == Phase::Copying).then(Instant::now), None);
+        let mut goal_progress = self.goal_progress.lock();
+        goal_progress.begin_timing(phase);
+        let progress = &mut goal_progress.progress;
         let number = |set| self.database.router().number_of(set).unwrap_or(set);
         progress.state = match phase {
             Phase::Waiting(set) => format!("waiting for replica set {}", number(set)),
@@ -301,19 +338,37 @@ impl MoveObserver for GoalTask {
     async fn throttle(&self, rows: u64, bytes: u64) {
         let (_, bandwidth) = self.limits();
         let paid_until = {
-            let GoalProgress { progress, copying_since, throttle } = &mut *self.goal_progress.lock();
-            if let Some(since) = copying_since {
-                (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
-                // Rows may have been inserted since they were counted.
-                progress.rows = progress.rows.max(progress.rows_done);
-                progress.seconds_left = seconds_left(*since, progress.rows_done, progress.rows - progress.rows_done);
-            }
-            throttle.charge(bytes, bandwidth)
+            let mut goal_progress = self.goal_progress.lock();
+            goal_progress.add(rows, bytes);
+            goal_progress.throttle.charge(bytes, bandwidth)
         };
         tokio::time::sleep_until(paid_until).await;
         while self.limits().0 {
             tokio::time::sleep(POLL_INTERVAL).await;
-            self.goal_progress.lock().copying_since.iter_mut().for_each(|since| *since += POLL_INTERVAL);
+            self.goal_progress.lock().timed.iter_mut().for_each(|timed| timed.since += POLL_INTERVAL);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn copying_and_purging_each_estimate_their_remaining_time() {
+        let mut goal = GoalProgress::default();
+        goal.progress.rows = 1000;
+        let mut work = async |phase, seconds, rows| {
+            goal.begin_timing(phase);
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            goal.add(rows, 0);
+            (goal.progress.rows_done, goal.progress.seconds_left)
+        };
+        assert_eq!(work(Phase::Copying, 1, 250).await, (250, Some(3)));
+        assert_eq!(work(Phase::Copying, 3, 750).await, (1000, Some(0)));
+        assert_eq!(work(Phase::Switching, 5, 0).await, (1000, None));
+        assert_eq!(work(Phase::Purging, 2, 100).await, (1000, Some(18)));
+        assert_eq!(work(Phase::Purging, 2, 400).await, (1000, Some(4)));
+        assert_eq!(work(Phase::Purging, 2, 501).await, (1000, None));
     }
 }
