@@ -20,7 +20,8 @@ import peers
 from local_grid import LocalGrid
 
 TARGET = 3
-JOIN_RUNS = 5
+# One join takes only a few clock ticks of each instance in the larger grid.
+JOIN_RUNS = 20
 # These steps are measured last, and have no target.
 CROSSING_SETS = {
     "Global index": "CREATE GLOBAL INDEX ON orders (total)",
