@@ -12,6 +12,7 @@ mod bitmap;
 mod blocking;
 pub(crate) mod cte;
 pub(crate) mod evaluate;
+pub(crate) mod fetch_size;
 mod frame;
 pub(crate) mod index_reader;
 mod init_plans;

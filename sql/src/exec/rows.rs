@@ -7,6 +7,12 @@ pub(crate) const BATCH_ROWS: usize = 1024;
 /// The size limit of a batch, in bytes. The row that reaches the limit is the batch's last.
 pub(crate) const BATCH_BYTES: usize = 4 << 20;
 
+/// Whether rows that take `held` bytes should spill before they have filled their work memory, because the session
+/// could not hold as much again. A statement may collect rows in many places at once.
+pub(crate) fn must_spill_early(held: usize) -> bool {
+    held > quorate_budget::SMALL && quorate_budget::admit(held).is_err()
+}
+
 pub(crate) fn memory(rows: &[Row]) -> usize {
     rows.iter().map(|row| row_memory(row)).sum()
 }

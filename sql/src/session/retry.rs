@@ -80,6 +80,7 @@ pub(super) async fn run_with_retries(
     let restore_session_state = save_session_state(session_context);
     let (mut retry_context, mut retries) = (Cow::Borrowed(session_context), Retries::default());
     open.transaction.savepoint(savepoint);
+    open.transaction.statement().declare(Declarations::retry_savepoint());
     loop {
         let mut notices = Vec::new();
         let performed = async {
@@ -138,6 +139,7 @@ pub(super) async fn check_deferred(
         (!open.single_statement || open.has_streamed || follows_commit) && is_read_committed(&session_context);
     if is_retried {
         open.transaction.savepoint(savepoint);
+        open.transaction.statement().declare(Declarations::retry_savepoint());
     }
     let mut retries = Retries::default();
     loop {

@@ -309,7 +309,7 @@ mod long {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ctes_transition_tables_and_deferred_triggers_take_more_rows_than_fit_in_memory() {
-    let config = "memory_limit = '128MiB'\ntransaction_memory = '8MiB'".to_owned();
+    let config = "memory_limit = '128MiB'".to_owned();
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
     let mut session = grid.session(1);
     let setup = "CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE archive (LIKE t INCLUDING ALL);
@@ -327,6 +327,54 @@ async fn ctes_transition_tables_and_deferred_triggers_take_more_rows_than_fit_in
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
     assert_eq!(session.number("SELECT sum(octet_length(v)) FROM archive").await.unwrap(), bytes);
     assert_eq!(session.number("SELECT sum(bytes) FROM seen").await.unwrap(), 2 * bytes);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_take_more_wide_rows_than_fit_in_memory() {
+    let config = "memory_limit = '128MiB'".to_owned();
+    let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let mut session = grid.session(1);
+    let functions = "CREATE FUNCTION archive_row() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO archive VALUES (OLD.*); RETURN OLD; END';
+        CREATE FUNCTION archive_table() RETURNS trigger LANGUAGE plpgsql AS
+            'BEGIN INSERT INTO archive SELECT * FROM removed; RETURN NULL; END'";
+    session.batch(functions).await.unwrap();
+    // A thousand rows of 128 kB.
+    let tables = "DROP TABLE IF EXISTS t, archive, parent; CREATE TABLE parent (id int PRIMARY KEY);
+        CREATE TABLE t (id int PRIMARY KEY, n int, v text); CREATE TABLE archive (LIKE t INCLUDING ALL);
+        INSERT INTO t SELECT i, 1, repeat(md5(i::text), 4000) FROM generate_series(1, 1000) i";
+    let (by_row, by_table) = (
+        "CREATE TRIGGER a BEFORE DELETE ON t FOR EACH ROW EXECUTE FUNCTION archive_row()",
+        "CREATE TRIGGER a AFTER DELETE ON t REFERENCING OLD TABLE removed EXECUTE FUNCTION archive_table()",
+    );
+    let cascade =
+        "INSERT INTO parent VALUES (1); ALTER TABLE t ADD FOREIGN KEY (n) REFERENCES parent ON DELETE SET NULL";
+    let cte = "WITH u AS (UPDATE t SET n = 2 RETURNING *) INSERT INTO archive SELECT u.* FROM u JOIN t USING (id)";
+    let keys =
+        format!("UPDATE t SET n = 2 WHERE id IN ({})", Vec::from_iter((1..=1000).map(|id| id.to_string())).join(","));
+    let upsert = "INSERT INTO t SELECT generate_series(1, 1000) ON CONFLICT (id) DO UPDATE SET n = 2";
+    let merge = "MERGE INTO archive USING t ON archive.id = t.id WHEN NOT MATCHED THEN INSERT VALUES (t.id, t.n, t.v)";
+    let mut failures = Vec::new();
+    for (setup, change, changed) in [
+        (by_row, "DELETE FROM t", "archive"),
+        (by_table, "DELETE FROM t", "archive"),
+        ("", cte, "archive"),
+        ("", merge, "archive"),
+        ("", &keys, "t WHERE n = 2"),
+        ("", upsert, "t WHERE n = 2"),
+        (cascade, "DELETE FROM parent", "t WHERE n IS NULL"),
+        (&format!("CREATE INDEX ON t (n); {cascade}"), "DELETE FROM parent", "t WHERE n IS NULL"),
+    ] {
+        session.batch(tables).await.unwrap();
+        session.batch("ANALYZE t").await.unwrap();
+        session.batch(setup).await.unwrap();
+        match session.batch(change).await {
+            Ok(()) => assert_eq!(session.number(&format!("SELECT count(*) FROM {changed}")).await.unwrap(), 1000),
+            Err(failure) => failures.push(format!("{setup}; {change:.100}: {failure}")),
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
     grid.finish().await;
 }
 

@@ -39,7 +39,11 @@ impl StatementControl for SessionTransaction {
             allows_partial,
             yields_to_writers,
             excluded_readers,
+            has_retry_savepoint,
         } = declarations;
+        if has_retry_savepoint {
+            self.txn.note_retry_savepoint();
+        }
         if let Some(allowed) = allows_partial {
             self.statement.partial.allowed = allowed;
             self.tables.end_planning();

@@ -58,9 +58,16 @@ pub struct Declarations {
     pub yields_to_writers: bool,
     /// The readers that the statement's DDL waits for, and that then wait for it.
     pub excluded_readers: Option<ExcludedReaders>,
+    /// The savepoint that was just created serves only to retry the statement. Storage may give it up to save memory.
+    pub has_retry_savepoint: bool,
 }
 
 impl Declarations {
+    /// See [`Self::has_retry_savepoint`].
+    pub fn retry_savepoint() -> Declarations {
+        Declarations { has_retry_savepoint: true, ..Declarations::default() }
+    }
+
     /// The transaction is a READ ONLY block.
     pub fn read_only_block() -> Declarations {
         Declarations { read_only: Some(ReadOnlyScope::Block), ..Declarations::default() }

@@ -119,6 +119,13 @@ impl StatisticsCache {
         plausible.or_else(|| self.get(storage_id, Purpose::Display)).map(|statistics| statistics.rows)
     }
 
+    /// The average size of a stored row, if a sample has found rows. Otherwise requests a sample if it `is_needed`.
+    pub fn row_width(&self, storage_id: u32, is_needed: bool) -> Option<f64> {
+        let width = |statistics: &TableStatistics| (statistics.rows > 0.0).then_some(statistics.row_width);
+        let known = self.read().get(&storage_id).and_then(|entry| width(entry.statistics.as_ref()?));
+        known.or_else(|| width(&*is_needed.then(|| self.get(storage_id, Purpose::Display))??))
+    }
+
     /// Stores the estimates from a new sample, and sets their generation and history.
     pub fn store(&self, storage_id: u32, mut new: TableStatistics, origin: Origin) -> Stored {
         let mut entries = self.write();

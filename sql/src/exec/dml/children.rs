@@ -14,6 +14,7 @@ use crate::catalog::{Index, Link, Role};
 use crate::error::Error;
 use crate::exec::context::StatementContext;
 use crate::exec::query::Reader;
+use crate::exec::query::fetch_size::rows_at_once;
 use crate::exec::query::index_reader::{Entries, row_keys_of};
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::query::source::{FoundRow, fetch};
@@ -189,7 +190,8 @@ impl ChildSearch<'_> {
             if unlocked.is_empty() {
                 return Ok(());
             }
-            let chunk = unlocked.drain(..unlocked.len().min(KEYS_AT_ONCE));
+            let count = rows_at_once(self.link.child, unlocked.len(), self.context);
+            let chunk = unlocked.drain(..unlocked.len().min(count));
             let keys = chunk.map(|row| self.placed(spooled_key(&row)?)).collect::<Result<Vec<_>, _>>()?;
             transaction.marks().read_as_of(None);
             let rows = fetch(&self.access, &keys, ReadMode::Lock(RowLock::for_change(deletes)), transaction).await?;
@@ -218,15 +220,21 @@ impl ChildSearch<'_> {
             None => vec![Span { placement: scan.placement, range: scan.range.clone(), single: false }],
         };
         Span::sort_and_dedup(&mut spans);
-        let mut entries = Entries::new(spans, scan);
+        // The entries of the row index are the rows themselves.
+        let rows = if self.index.is_some_and(Index::is_row_index) { spans.len() } else { 0 };
+        let mut entries = Entries::new(spans, scan).with_keys_at_once(rows_at_once(table, rows, self.context));
         while !matches!(self.purpose, SearchPurpose::Restrict { enough, .. } if matches.found.count >= enough)
             && let Some(page) = entries.next(&mut Reader::Direct(transaction)).await?
         {
-            let rows = match self.index.filter(|index| !index.is_row_index()) {
-                Some(index) => fetch(&self.access, &row_keys_of(table, index, &page)?, mode, transaction).await?,
-                None => page.into_iter().map(|stored| FoundRow::new(&self.access, stored)).collect::<Result<_, _>>()?,
-            };
-            matches.add(rows, visit)?;
+            if let Some(index) = self.index.filter(|index| !index.is_row_index()) {
+                for entries in page.chunks(rows_at_once(table, page.len(), self.context)) {
+                    let keys = row_keys_of(table, index, entries)?;
+                    matches.add(fetch(&self.access, &keys, mode, transaction).await?, visit)?;
+                }
+            } else {
+                let rows = page.into_iter().map(|stored| FoundRow::new(&self.access, stored));
+                matches.add(rows.collect::<Result<_, _>>()?, visit)?;
+            }
         }
         Ok(())
     }

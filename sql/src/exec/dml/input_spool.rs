@@ -1,11 +1,12 @@
 //! Spools the input of a DML statement before its first write, so that the statement cannot read its own changes (the
 //! Halloween problem).
 //!
-//! The rows are kept in parts of about `work_memory` bytes each. The parts are locked and changed one at a time. All
+//! The rows are kept in parts of up to `work_memory` bytes each. The parts are locked and changed one at a time. All
 //! parts but the last are on disk.
 
 use crate::error::Error;
 use crate::exec::query::Run;
+use crate::exec::rows::must_spill_early;
 use crate::exec::spill::Spool;
 use crate::value::{Row, row_memory};
 
@@ -25,7 +26,7 @@ impl InputSpool {
     pub(crate) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
         self.rows_bytes += size_of::<Row>() + row_memory(&row);
         self.rows.push(row);
-        if self.rows_bytes > run.spill_threshold() {
+        if self.rows_bytes > run.spill_threshold() || must_spill_early(self.rows_bytes) {
             let mut spool = Spool::on_disk(run.spool_space());
             spool.extend(std::mem::take(&mut self.rows))?;
             self.parts.push(Part::Disk(Box::new(spool.seal()?)));

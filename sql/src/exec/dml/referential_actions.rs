@@ -28,7 +28,7 @@ use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::exec::query::Run;
 use crate::exec::query::evaluate::StoredEvaluator;
-use crate::exec::query::reader::KEYS_AT_ONCE;
+use crate::exec::query::fetch_size::rows_at_once;
 use crate::exec::query::source::{FoundRow, fetch};
 use crate::exec::spill::{SortedRows, Sorter, StatementSpace};
 use crate::key::encode_key;
@@ -160,8 +160,8 @@ struct SortedChildren {
 }
 
 impl SortedChildren {
-    /// The children of up to [`KEYS_AT_ONCE`] rows. A row is listed once for each step that applies to it.
-    fn next_chunk(&mut self, steps: &[Step<'_>]) -> Result<Vec<Child>, Error> {
+    /// The children of up to `rows_max` rows. A row is listed once for each step that applies to it.
+    fn next_chunk(&mut self, steps: &[Step<'_>], rows_max: usize) -> Result<Vec<Child>, Error> {
         let mut chunk = Vec::from_iter(self.next.take());
         let mut rows = chunk.len();
         while let Some(mut row) = self.sorted.next_row()? {
@@ -169,7 +169,7 @@ impl SortedChildren {
             let new = row.split_off(2 + steps[step].link.key.columns.len());
             let child = Child { key, step, old: row.split_off(2), new };
             rows += usize::from(chunk.last().is_none_or(|last| last.key != child.key));
-            if rows > KEYS_AT_ONCE {
+            if rows > rows_max {
                 self.next = Some(child);
                 break;
             }
@@ -262,7 +262,8 @@ impl<'c> Actions<'c> {
             moved: BTreeMap::new(),
         };
         let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
-        while let Some(listed) = Some(children.next_chunk(&self.steps)?).filter(|listed| !listed.is_empty()) {
+        let rows_max = rows_at_once(table, self.count, context);
+        while let Some(listed) = Some(children.next_chunk(&self.steps, rows_max)?).filter(|listed| !listed.is_empty()) {
             let chunk: Vec<&[Child]> = listed.chunk_by(|a, b| a.key == b.key).collect();
             let keys = chunk
                 .iter()

@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::exec::query::Run;
-use crate::exec::rows::BATCH_ROWS;
+use crate::exec::rows::{BATCH_ROWS, must_spill_early};
 use crate::exec::spill::Spool;
 use crate::logical::expression::RelationRows;
 use crate::value::{Row, row_memory};
@@ -16,7 +16,7 @@ pub(crate) struct ReturnedRows {
 
 impl ReturnedRows {
     pub(crate) fn push(&mut self, row: Row, run: &Run) -> Result<(), Error> {
-        if self.first_bytes > run.work_memory() {
+        if self.spilled.is_some() || self.first_bytes > run.work_memory() || must_spill_early(self.first_bytes) {
             return self.spilled.get_or_insert_with(|| Box::new(Spool::on_disk(run.spool_space()))).push(row);
         }
         self.first_bytes += row_memory(&row);

@@ -32,7 +32,7 @@ use crate::exec::context::StatementContext;
 use crate::exec::query::evaluate::StoredEvaluator;
 use crate::exec::query::reader::KEYS_AT_ONCE;
 use crate::exec::query::source::FoundRow;
-use crate::exec::rows::is_identical;
+use crate::exec::rows::{BATCH_BYTES, is_identical};
 use crate::key;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::target::{BoundIndex, Record, ShadowTarget, Target};
@@ -40,7 +40,7 @@ use crate::statistics::TableCounters;
 use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowKind, RowLock, Transaction};
 use crate::value::{Row, Value};
 
-/// The number of rows that are looked up and written together.
+/// The number of rows that are looked up and written together, unless they reach [`BATCH_BYTES`] first.
 const CHUNK_ROWS: u64 = 500;
 /// The number of a statement's rows that are looked up before they are written.
 const CHECKED_ROWS: u64 = 2 * CHUNK_ROWS;
@@ -247,7 +247,7 @@ impl RowWriter {
         }
         if change_kind == ChangeKind::Inserted && self.lookups_left > 0 {
             self.lookups_left -= 1;
-            if self.lookups_left.is_multiple_of(CHUNK_ROWS) {
+            if self.lookups_left.is_multiple_of(CHUNK_ROWS) || self.inserted.bytes > BATCH_BYTES {
                 self.inserted.write(table, transaction).await?;
             }
             // Keep looking up keys under a savepoint or an exception handler. They can recover from a duplicate key

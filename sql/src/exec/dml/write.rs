@@ -28,11 +28,11 @@ use super::statement_end::StatementEnd;
 use super::triggers::{Triggers, already_modified};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::error::Error;
+use crate::exec::query::fetch_size::rows_at_once;
 use crate::exec::query::operator::evaluate_for_row;
 use crate::exec::query::reader::is_self_modified;
 use crate::exec::query::source::FoundRow;
 use crate::exec::query::{Frame, Reader, Run, SelectStream};
-use crate::exec::rows::BATCH_ROWS;
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Calls;
 use crate::logical::statement::CheckStage;
@@ -409,7 +409,8 @@ pub async fn insert(
     }
     let mut upserter = Upserters::of(plan);
     // An upsert looks up many keys at once. A plain insert holds only one whole row at a time.
-    let batch_rows = if upserter.is_some() && !changes.has_effects { BATCH_ROWS } else { 1 };
+    let is_batched = upserter.is_some() && !changes.has_effects;
+    let batch_rows = |rows| if is_batched { rows_at_once(&plan.target.table, rows, &run.context) } else { 1 };
     match &plan.source {
         InsertSource::Rows(rows) if changes.has_calls => {
             for row in 0..rows.count() {
@@ -418,6 +419,7 @@ pub async fn insert(
             }
         }
         InsertSource::Rows(rows) => {
+            let batch_rows = batch_rows(rows.count());
             for first in (0..rows.count()).step_by(batch_rows) {
                 let mut batch = Vec::new();
                 for row in first..rows.count().min(first + batch_rows) {
@@ -441,14 +443,15 @@ pub async fn insert(
                 if from_itself {
                     rows.into_iter().try_for_each(|row| spool.push(row, run))?;
                 } else {
-                    for rows in rows.chunks(batch_rows) {
+                    for rows in rows.chunks(batch_rows(rows.len())) {
                         changes.insert_projected(whole, rows, &mut upserter, transaction).await?;
                     }
                 }
                 yield_now().await;
             }
             for part in spool.into_parts()? {
-                for rows in part.rows()?.chunks(batch_rows) {
+                let rows = part.rows()?;
+                for rows in rows.chunks(batch_rows(rows.len())) {
                     check_interrupt()?;
                     changes.insert_projected(whole, rows, &mut upserter, transaction).await?;
                 }

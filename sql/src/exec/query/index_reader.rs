@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::term_search::{Candidates, TermSearch};
+use super::fetch_size::rows_at_once;
 use super::reader::{KEYS_AT_ONCE, RangeReader};
 use super::source::{FoundRow, read_rows};
 use super::{Frame, Reader};
@@ -28,6 +29,8 @@ pub(crate) struct Entries {
     started: VecDeque<(Vec<StoredRow>, RangeReader)>,
     /// The number of spans to start with the next request. Initially small under a LIMIT.
     batch_size: usize,
+    /// The most spans of a single key that one request reads.
+    keys_at_once: usize,
 }
 
 impl Entries {
@@ -36,7 +39,12 @@ impl Entries {
             spans.reverse();
         }
         let batch_size = if scan.limit.is_some() { 1 } else { KEYS_AT_ONCE };
-        Entries { spans: spans.into(), scan, started: VecDeque::new(), batch_size }
+        Entries { spans: spans.into(), scan, started: VecDeque::new(), batch_size, keys_at_once: KEYS_AT_ONCE }
+    }
+
+    /// Lowers the number of single keys in one request, for entries that are large.
+    pub(crate) fn with_keys_at_once(self, keys_at_once: usize) -> Entries {
+        Entries { keys_at_once, ..self }
     }
 
     fn is_done(&self) -> bool {
@@ -46,7 +54,7 @@ impl Entries {
     /// The next entries, perhaps none; `None` at the end.
     pub(crate) async fn next(&mut self, storage: &mut Reader<'_>) -> Result<Option<Vec<StoredRow>>, Error> {
         if self.started.is_empty() {
-            let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
+            let singles = self.spans.iter().take(self.keys_at_once).take_while(|span| span.single).count();
             if singles > 0 {
                 let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
                 let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Validated };
@@ -256,13 +264,16 @@ impl IndexReader {
     pub(crate) async fn next(
         &mut self,
         access: &Access,
+        frame: &Frame<'_>,
         storage: &mut Reader<'_>,
     ) -> Result<Option<Vec<FoundRow>>, Error> {
         if self.unfetched.len() == 0 {
             let Some(hits) = self.hits(&access.table, storage).await? else { return Ok(None) };
             self.unfetched = hits.into_iter();
         }
-        let hits = self.unfetched.by_ref().take(self.batch_size);
+        let fetched = if self.covering.is_some() { 0 } else { self.unfetched.len().min(self.batch_size) };
+        let count = self.batch_size.min(rows_at_once(&access.table, fetched, &frame.context));
+        let hits = self.unfetched.by_ref().take(count);
         self.batch_size = (self.batch_size * 2).min(KEYS_AT_ONCE);
         if let Some(path) = &self.covering {
             let row = |hit| match hit {

@@ -9,7 +9,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_levels::Feature;
 
-use super::reader::{KEYS_AT_ONCE, is_self_modified};
+use super::fetch_size::rows_at_once;
+use super::reader::is_self_modified;
 use super::select::filter_rows;
 use super::source::{FoundRow, TableReader, read_rows};
 use super::{Frame, Reader, Run, SelectStream};
@@ -238,7 +239,8 @@ pub(super) async fn next_matching_rows(
     let TableReader::Keys(keys, ReadMode::Lock(lock)) = reader else {
         return Err(Error::internal("rows are locked by key without a list of keys"));
     };
-    let keys = Vec::from_iter(keys.take(KEYS_AT_ONCE));
+    let count = rows_at_once(&access.table, keys.len(), &frame.context);
+    let keys = Vec::from_iter(keys.take(count));
     if keys.is_empty() {
         return Ok(None);
     }

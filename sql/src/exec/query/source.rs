@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_sql_types::extended::xid::Xid;
 
 use super::cte::CteReader;
+use super::fetch_size::rows_at_once;
 use super::index_reader::IndexReader;
 use super::join_pushdown::{JoinScan, PendingJoin};
 use super::locking::RowLocker;
@@ -393,13 +394,14 @@ impl TableReader {
         let storage = &mut storage.or_historical(&mut historical);
         match self {
             TableReader::Keys(keys, mode) => {
-                let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
+                let count = rows_at_once(&access.table, keys.len(), &frame.context);
+                let wanted: Vec<(Placement, Bytes)> = keys.take(count).collect();
                 if wanted.is_empty() {
                     return Ok(None);
                 }
                 read_rows(access, &wanted, *mode, storage).await.map(Some)
             }
-            TableReader::Index(reader) => Box::pin(reader.next(access, storage)).await,
+            TableReader::Index(reader) => Box::pin(reader.next(access, frame, storage)).await,
             TableReader::Scan(range) => {
                 let Some(page) = Box::pin(range.next(storage)).await? else { return Ok(None) };
                 let mut found = Vec::with_capacity(page.rows.len());

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::exec::context::attempts::Attempts;
 use crate::exec::context::routine_state::Checkpoint;
 use crate::parse::Statement;
-use crate::storage::Isolation;
+use crate::storage::{Declarations, Isolation};
 
 impl Invocation<'_> {
     /// Whether a statement is retried by itself. It must have a read view of its own. CALL and DO may end the
@@ -37,6 +37,7 @@ impl Invocation<'_> {
         let coordination = &session_state.coordination;
         self.refresh();
         let (savepoint, checkpoint) = (self.savepoint(), self.routines().checkpoint());
+        self.transaction.statement().declare(Declarations::retry_savepoint());
         let lasting_effects = coordination.lasting_effects();
         let result = loop {
             let result = Box::pin(self.attempt(statement, scope, wanted, attempts.is_retry())).await;

@@ -74,6 +74,7 @@ impl Invocation<'_> {
         let options = TransactionOptions { read_only: self.was_read_only, retry_age: None, id: Some(chain.id.clone()) };
         let mut next = context.database.begin(&options)?;
         next.savepoint(chain.savepoint);
+        next.statement().declare(crate::storage::Declarations::retry_savepoint());
         let ended = self.transaction.replace(next)?;
         chain.state.lock().ended += 1;
         let outcome = if commits {

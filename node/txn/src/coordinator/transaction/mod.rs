@@ -157,6 +157,8 @@ pub struct Transaction {
     savepoints: Vec<u64>,
     /// Writes after this savepoint were staged, so neither it nor an earlier one can be rolled back to.
     irreversible_savepoint: Option<u64>,
+    /// Up to this many of the oldest savepoints serve only to retry statements.
+    retry_savepoints: usize,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
     markers: Markers,
@@ -251,6 +253,7 @@ impl Transaction {
             must_roll_back: false,
             savepoints: Vec::new(),
             irreversible_savepoint: None,
+            retry_savepoints: 0,
             logs_reads: false,
             markers: Markers { default_marker: |_| None, overrides: Vec::new() },
             last_release: 0,

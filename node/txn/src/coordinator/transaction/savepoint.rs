@@ -5,7 +5,8 @@
 //!
 //! A large transaction *stages* writes: it sends them to the leader before the commit. A savepoint cannot undo staged
 //! writes, so the writes after a savepoint are staged only when they alone exceed `transaction_memory`. That makes the
-//! savepoint *irreversible*, and a rollback to it is refused.
+//! savepoint *irreversible*, and a rollback to it is refused. A savepoint that serves only to retry a statement is given
+//! up earlier if memory is short, because the statement would otherwise fail.
 
 use std::collections::BTreeSet;
 
@@ -32,8 +33,18 @@ impl Transaction {
     /// Creates a savepoint, which costs nothing until something is written. Numbers must increase within a transaction.
     pub fn savepoint(&mut self, number: u64) {
         debug_assert!(self.savepoints.last().is_none_or(|last| *last < number), "numbers rise");
+        self.retry_savepoints = self.retry_savepoints.min(self.savepoints.len());
         self.savepoints.push(number);
         self.sync_read_set_savepoints();
+    }
+
+    /// Declares that the savepoint that was just created serves only to retry a statement.
+    pub fn note_retry_savepoint(&mut self) {
+        self.retry_savepoints += usize::from(self.retry_savepoints + 1 == self.savepoints.len());
+    }
+
+    pub(super) fn has_only_retry_savepoints(&self) -> bool {
+        self.savepoints.len() <= self.retry_savepoints
     }
 
     /// Releases a savepoint and all later ones. Their writes then belong to the previous savepoint.

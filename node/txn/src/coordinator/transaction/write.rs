@@ -27,6 +27,9 @@ const BATCHES_BUFFERED: usize = 4;
 /// to spare. Larger files leave the stores fewer to open and merge.
 const LARGE_LOAD_ROUNDS: u32 = 16;
 const LARGE_LOAD_FACTOR: usize = 4;
+/// While half of the instance's memory is in use, a transaction frees its buffer once that takes the memory limit
+/// divided by this.
+const TIGHT_MEMORY_DIVISOR: usize = 16;
 /// The most keys in one request of [`Transaction::check_inserts`].
 const CHECKED_KEYS_MAX: usize = 4096;
 
@@ -98,13 +101,16 @@ impl Transaction {
     /// Stages writes if the buffer is too large, first those that no savepoint can roll back. If that is not enough,
     /// stages the rest too, which makes the current savepoints irreversible.
     async fn stage_if_needed(&mut self) -> Result<(), TxnError> {
+        if self.must_free_memory() {
+            Box::pin(self.free_memory()).await?;
+        }
         let limit = self.shared.config.transaction_memory;
         if self.image_bytes() > 0 {
             return if self.fits_with_images() { Ok(()) } else { Box::pin(self.stage_beside_marks()).await };
         }
         // The commit would stage writes beyond this limit anyway, so start now, in parallel with the session's work.
         let stageable_limit = limit.min(self.batches_buffered() * self.shared.config.staged_batch * self.parts.len());
-        let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
+        let stageable = self.stageable_bytes();
         if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
             Box::pin(self.stage(0)).await?;
         }
@@ -138,6 +144,33 @@ impl Transaction {
             self.stage(0).await?;
         }
         Ok(())
+    }
+
+    /// Whether the buffer, although within `transaction_memory`, may leave its statement too little of `memory_limit`.
+    /// Without lock sessions, spilling images could lose their mark.
+    fn must_free_memory(&self) -> bool {
+        let limit = quorate_budget::limit();
+        let freeable = if self.has_only_retry_savepoints() { self.buffered_bytes() } else { self.stageable_bytes() };
+        freeable > limit / TIGHT_MEMORY_DIVISOR
+            && quorate_budget::in_use() > limit / 2
+            && (self.options.lock_sessions || self.marks.is_empty())
+    }
+
+    /// Stages all writes that the client cannot roll back. Waits for them, because they take memory while in flight.
+    async fn free_memory(&mut self) -> Result<(), TxnError> {
+        if self.has_only_retry_savepoints() {
+            self.make_savepoints_irreversible();
+        }
+        self.stage(0).await?;
+        if self.stageable_bytes() > quorate_budget::limit() / TIGHT_MEMORY_DIVISOR / 2 {
+            self.spill_images().await?;
+            self.stage(0).await?;
+        }
+        self.await_staging().await
+    }
+
+    fn stageable_bytes(&self) -> usize {
+        self.parts.iter().map(|part| part.writes.stageable_bytes()).sum()
     }
 
     fn batches_buffered(&self) -> usize {

@@ -10,6 +10,7 @@ use crate::exec::dml::input_spool::InputSpool;
 use crate::exec::dml::repeated_targets::{LateRepetitions, TargetKeys};
 use crate::exec::dml::statement_end::StatementEnd;
 use crate::exec::profile::Part;
+use crate::exec::query::fetch_size::rows_at_once;
 use crate::exec::query::locking::{
     lock_matching_rows, lock_read_rows, recheck_locked_rows, row_to_compare, storage_key_of,
 };
@@ -113,7 +114,8 @@ async fn change_locked(
             };
             found
         } else if let (TableReader::Keys(keys, ReadMode::Lock(row_lock)), Some(filter)) = (&mut reader, &plan.filter) {
-            let keys = Vec::from_iter(keys.by_ref().take(KEYS_AT_ONCE));
+            let batch_size = rows_at_once(&plan.access.table, keys.len(), &run.context);
+            let keys = Vec::from_iter(keys.by_ref().take(batch_size));
             if keys.is_empty() {
                 break;
             }
