@@ -38,6 +38,9 @@ pub struct DistributeArgs {
     /// Show what --apply would do without changing anything.
     #[arg(long = "dry-run")]
     pub dry_run: bool,
+    /// With --apply or --dry-run: move slots even if the disks seem too small for their rows.
+    #[arg(long)]
+    pub force: bool,
     /// Discard the pending changes.
     #[arg(long, group = "action", conflicts_with_all = ["marks", "dry_run"])]
     pub reset: bool,

@@ -41,6 +41,7 @@ impl Session {
             bandwidth: args.bandwidth,
             confirmed: Vec::new(),
             slots: args.slots.clone(),
+            force: args.force,
         };
         let ask = async |confirmed| {
             let request = pb::DbDistributeRequest { confirmed, ..request.clone() };

@@ -300,6 +300,7 @@ impl Port for Group {
             (_, InstanceRequest::Stop { .. } | InstanceRequest::Failovers | InstanceRequest::Configuration) => {
                 Err(no_peers_error().to_string())
             }
+            (_, InstanceRequest::SlotSizes { .. }) => Ok(InstanceResponse::SlotSizes(Vec::new())),
             (_, InstanceRequest::SurvivingCopies { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);
@@ -477,7 +478,7 @@ impl BackupPort for Group {
         Err(no_peers_error().to_string())
     }
 
-    async fn full_backup_bytes(&self, _: &BackupLocation, _: &str) -> Result<u64, String> {
+    async fn full_backup_bytes(&self, _: &BackupLocation, _: &str, _: &[String]) -> Result<u64, String> {
         Err(no_peers_error().to_string())
     }
 

@@ -6,8 +6,8 @@
 //!
 //! This crate knows no SQL and no transactions: a database is a [`Source`] or a [`Destination`]. Read in this order:
 //! `manifest` (the stored types), `seal` (each object's bytes), `location`, `cloud`, `repository`, `listing` and
-//! `origins` (storage), `take`, `upload`, `concurrent`, `restore`, then `check`, `expiry` and `maintenance`, and for
-//! standby databases `markers` and `follow`.
+//! `origins` (storage), `take`, `upload`, `concurrent`, `restore`, `size`, then `check`, `expiry` and `maintenance`,
+//! and for standby databases `markers` and `follow`.
 
 mod check;
 mod cloud;
@@ -25,6 +25,7 @@ mod origins;
 mod repository;
 mod restore;
 mod seal;
+mod size;
 mod take;
 #[cfg(test)]
 mod tests;

@@ -98,7 +98,7 @@ pub(crate) fn read_bytes(chunk: &Chunk) -> u64 {
 
 /// A backup, and all the backups that it builds on.
 pub struct Chain {
-    repository: Repository,
+    pub(crate) repository: Repository,
     /// The full one first.
     manifests: Vec<Manifest>,
 }
@@ -153,6 +153,10 @@ impl Chain {
     #[must_use]
     pub fn newest(&self) -> &Manifest {
         self.manifests.last().expect("a chain has the backup that it is of")
+    }
+
+    pub(crate) fn full(&self) -> &Manifest {
+        self.manifests.first().expect("a chain has the backup that it is of")
     }
 
     /// The sequence number of its full backup.

@@ -25,7 +25,7 @@ const VERSION: u8 = 1;
 const SALT_BYTES: usize = 32;
 const CHECKSUM_BYTES: usize = 16;
 /// zstd's fastest level, because a backup shares the CPU with clients.
-const LEVEL: i32 = 1;
+pub(crate) const LEVEL: i32 = 1;
 /// Far more than any content that is written.
 const CONTENT_MAX: u64 = 1 << 30;
 

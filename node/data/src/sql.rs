@@ -3,3 +3,4 @@
 pub(crate) mod builtin;
 pub(crate) mod database;
 mod history;
+mod slot_sizes;

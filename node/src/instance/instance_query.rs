@@ -112,6 +112,10 @@ pub(crate) async fn handle(
                 elements.surviving_copies(*database, lost)
             })?)
         }
+        InstanceRequest::SlotSizes { database } => {
+            let database = databases.by_number(*database).ok_or("the database is not known here")?;
+            InstanceResponse::SlotSizes(database.slot_sizes().await.map_err(|error| error.message.clone())?)
+        }
         InstanceRequest::Elements { database } => {
             let (elements, database) = (elements.clone(), *database);
             // Reading sizes from the file system blocks.

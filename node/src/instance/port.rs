@@ -417,9 +417,17 @@ impl BackupPort for OperatorPort {
         Ok(backup::Origin { lineage: origin.lineage, locale: backups::locale_of(&origin)?, replica_sets })
     }
 
-    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str) -> Result<u64, String> {
-        let manifest = async { backups::open(place).await?.manifest(backups::name_of(backup)?).await };
-        Ok(with_repository(manifest).await?.full_backup_bytes())
+    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str, tables: &[String]) -> Result<u64, String> {
+        with_repository(async {
+            let (repository, name) = (backups::open(place).await?, backups::name_of(backup)?);
+            if tables.is_empty() {
+                return Ok(repository.manifest(name).await?.full_backup_bytes());
+            }
+            let mut chain = quorate_backup::Chain::of(&repository, name).await?;
+            quorate_data::TableSelection::of(&chain, tables).await?.limit(&mut chain);
+            chain.kept_bytes().await
+        })
+        .await
     }
 
     async fn restored_tables(

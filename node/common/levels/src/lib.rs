@@ -156,7 +156,8 @@ features! {
     SpreadBySize = 5,
     /// A restored database groups its slots as its backup does. Older binaries would assume another first map.
     RestoredSlots = 5,
-    /// Leaders' instances take steps of builds, moves, restores and verifications. Older binaries know no such request.
+    /// Instances take steps of builds, moves, restores and verifications, and measure slots. Older binaries know no
+    /// such request.
     SharedBulkWork = 5,
     /// Replicas keep the position of `dbVerify`, and hash from there. Older binaries know no such request.
     ResumedVerification = 5,

@@ -1,20 +1,26 @@
 //! Checks before a long operation starts that the disks can hold its data.
 //!
-//! Only a certain shortage causes a refusal; an estimate causes a warning. A disk of unknown size is taken to suffice.
+//! Only a certain or a clear shortage causes a refusal. A disk of unknown size is taken to suffice.
 
 use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use quorate_levels::Feature;
 
 use super::admin::AdminService;
 use super::instance_query;
 use super::map_summary::slots_of;
+use super::messages::{InstanceRequest, InstanceResponse, SlotSizes};
 use super::port::PortError;
 use crate::commands::Refused;
-use crate::model::{Database, ElementNumber, InstanceNumber, Model};
+use crate::model::{Database, ElementNumber, InstanceNumber, Model, SetId};
 
 /// A number of bytes for each instance.
 pub(super) type InstanceBytes = BTreeMap<InstanceNumber, u64>;
 /// The stored bytes of each element.
 pub(super) type ElementSizes = BTreeMap<ElementNumber, u64>;
+/// The sizes in each set that has reported them.
+pub(super) type SetSizes = BTreeMap<SetId, SlotSizes>;
 
 /// The bytes that each instance receives if elements are copied to it.
 pub(super) fn for_copies(
@@ -28,20 +34,16 @@ pub(super) fn for_copies(
     needed
 }
 
-/// Estimates the bytes that each instance receives on the way to the database's goal. It assumes that the slots of a
-/// set are equally large, which does not hold for tables at home.
-pub(super) fn for_slot_moves(model: &Model, database: &Database, sizes: &ElementSizes) -> InstanceBytes {
-    let mut moves = BTreeMap::<_, u64>::new();
+/// Estimates the bytes that each instance receives on the way to the database's goal. It assumes that hashed rows are
+/// spread evenly over the slots of a set.
+pub(super) fn for_slot_moves(model: &Model, database: &Database, sizes: &SetSizes) -> InstanceBytes {
     let goal = database.distribution.goal.iter().flat_map(|goal| &goal.slots);
-    for (from, to) in database.map.slots.iter().zip(goal).filter(|(from, to)| from != to) {
-        *moves.entry((*from, *to)).or_default() += 1;
-    }
-    let copies = |id| database.sets.iter().filter(move |set| set.id == id).flat_map(|set| model.copies(set));
     let mut needed = InstanceBytes::new();
-    for ((from, to), slots) in moves {
-        let size = copies(from).filter_map(|copy| sizes.get(&copy.number)).max().unwrap_or(&0);
-        for copy in copies(to) {
-            *needed.entry(copy.instance).or_default() += size * slots / u64::from(slots_of(database, from));
+    for (slot, (from, to)) in (0..).zip(database.map.slots.iter().zip(goal)).filter(|(_, (from, to))| from != to) {
+        let Some(SlotSizes { hashed, homes }) = sizes.get(from) else { continue };
+        let bytes = hashed / u64::from(slots_of(database, *from)) + homes.get(&slot).unwrap_or(&0);
+        for copy in database.sets.iter().filter(|set| set.id == *to).flat_map(|set| model.copies(set)) {
+            *needed.entry(copy.instance).or_default() += bytes;
         }
     }
     needed
@@ -62,6 +64,13 @@ impl FreeSpace {
                 free >> 20
             ))
         })
+    }
+
+    /// As [`Self::shortage`] for an estimate, which may be up to twice too high.
+    pub(super) fn clear_shortage(&self, model: &Model, estimated: &InstanceBytes) -> Option<String> {
+        let mut too_large = estimated.clone();
+        too_large.retain(|instance, bytes| self.0.get(instance).is_some_and(|free| *free < *bytes / 2));
+        self.shortage(model, &too_large)
     }
 
     /// Refuses to restore databases of at least these sizes if no spread of their rows over the sets would fit.
@@ -96,6 +105,27 @@ impl AdminService {
     pub(super) async fn element_sizes(&self, model: &Model, database: &str) -> Result<ElementSizes, PortError> {
         let elements = instance_query::details(&*self.port, model, database).await?.elements;
         Ok(elements.iter().map(|element| (element.number, element.bytes)).collect())
+    }
+
+    pub(super) async fn slot_sizes(&self, model: &Model, database: &Database) -> SetSizes {
+        let mut sizes = SetSizes::new();
+        if model.level < Feature::SharedBulkWork.level() {
+            return sizes;
+        }
+        let request = InstanceRequest::SlotSizes { database: database.number };
+        let data = model.instances.values().filter(|instance| instance.spec.data);
+        let asked = data.map(|instance| instance_query::query(&*self.port, instance, request.clone()));
+        let total = |sizes: &SlotSizes| sizes.hashed + sizes.homes.values().sum::<u64>();
+        for response in join_all(asked).await {
+            let Ok(InstanceResponse::SlotSizes(reported)) = response else { continue };
+            for (set, reported) in reported {
+                // A copy that lags behind has too few rows.
+                if sizes.get(&set).is_none_or(|known| total(known) < total(&reported)) {
+                    sizes.insert(set, reported);
+                }
+            }
+        }
+        sizes
     }
 }
 
@@ -137,13 +167,18 @@ mod tests {
     }
 
     #[test]
-    fn a_second_set_receives_half_of_the_first() {
+    fn a_second_set_receives_half_of_the_hashed_rows_and_the_homes_that_move() {
         let mut model = loaded(3, 3, Some(1));
         model.level = 2;
-        let sizes = model.elements.keys().map(|number| (*number, 100 * MIB)).collect();
         let change = Change::Apply(PendingChanges { sets: Some(2), ..PendingChanges::default() });
         model.apply(&Command::Distribute { name: model.databases[&1].name.clone(), change, at_ms: 0 }).unwrap();
-        let needed = for_slot_moves(&model, &model.databases[&1], &sizes);
-        assert_eq!(needed, (1..=3).map(|instance| (instance, 50 * MIB)).collect());
+        let database = &model.databases[&1];
+        let (first, goal) = (database.map.slots[0], &database.distribution.goal.as_ref().unwrap().slots);
+        let slot = |moves| goal.iter().position(|set| (*set != first) == moves).unwrap() as u16;
+        let homes = [(slot(false), 1000 * MIB), (slot(true), 7 * MIB)].into();
+        let needed = for_slot_moves(&model, database, &[(first, SlotSizes { hashed: 100 * MIB, homes })].into());
+        assert_eq!(needed, (1..=3).map(|instance| (instance, 57 * MIB)).collect());
+        assert_eq!(free(&[29; 3]).clear_shortage(&model, &needed), None);
+        assert!(free(&[29, 28]).clear_shortage(&model, &needed).is_some_and(|why| why.contains("only 28 MiB")));
     }
 }

@@ -100,7 +100,7 @@ impl AdminService {
         }
         // A recovery must not wait for a look at instances that may be down.
         let is_planned = !plan.is_empty() && evicted.is_empty();
-        let warning = if is_planned { self.check_disk_space(&before, &after, name).await? } else { None };
+        let warning = if is_planned { self.check_disk_space(&before, &after, request).await? } else { None };
         let warnings = Vec::from_iter(warning);
         if request.action == "dry-run" {
             return Ok(pb::DbDistributeReply { plan, warnings, ..self.distribution_reply(&before, name)? });
@@ -115,8 +115,15 @@ impl AdminService {
         })
     }
 
-    /// Refuses moves of elements that do not fit. Returns a warning if the moving slots may not fit.
-    async fn check_disk_space(&self, before: &Model, after: &Model, name: &str) -> Result<Option<String>, PortError> {
+    /// Refuses moves of elements that do not fit, and moves of slots that clearly do not, unless those are forced.
+    /// Returns a warning if the moving slots may not fit.
+    async fn check_disk_space(
+        &self,
+        before: &Model,
+        after: &Model,
+        request: &pb::DbDistributeRequest,
+    ) -> Result<Option<String>, PortError> {
+        let name = &request.database;
         let (sizes, free) = futures::try_join!(self.element_sizes(before, name), self.free_space())?;
         let database = after.existing_database(name)?;
         let copies = after.replacements(database).map(|(_, element, to)| (element.number, to.number));
@@ -124,7 +131,15 @@ impl AdminService {
             let hint = "Free disk space or choose another instance, then repeat the command".to_owned();
             return Err(Refused::NoPlace { name: name.to_owned(), why, hint }.into());
         }
-        let shortage = free.shortage(after, &disk_space::for_slot_moves(after, database, &sizes));
+        let slot_sizes = self.slot_sizes(before, before.existing_database(name)?).await;
+        let needed = disk_space::for_slot_moves(after, database, &slot_sizes);
+        if let Some(shortage) = free.clear_shortage(after, &needed).filter(|_| !request.force) {
+            let why = format!("the disks cannot hold the moving rows; {shortage}");
+            let hint =
+                "Free disk space or add instances, then repeat the command. If the estimate is wrong, add -force";
+            return Err(Refused::NoPlace { name: name.to_owned(), why, hint: hint.to_owned() }.into());
+        }
+        let shortage = free.shortage(after, &needed);
         Ok(shortage.map(|shortage| format!("Warning: if the slots are equally large, {shortage}")))
     }
 

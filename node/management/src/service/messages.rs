@@ -45,6 +45,11 @@ pub enum InstanceRequest {
         /// The sets whose logs are scanned.
         lost: Vec<SetId>,
     },
+    /// The sizes of the slots in its copies of a database. From feature level 5 on.
+    SlotSizes {
+        /// Number of the database.
+        database: DatabaseNumber,
+    },
     /// The changes of leaders that it has seen.
     Failovers,
     /// Its configuration as it would be read now.
@@ -83,6 +88,8 @@ pub enum InstanceResponse {
     /// Its copies.
     #[serde(rename = "remains")]
     SurvivingCopies(Vec<SurvivingCopy>),
+    /// The sizes in each set of which it has a copy.
+    SlotSizes(Vec<(SetId, SlotSizes)>),
     /// The changes of leader that it has seen.
     Failovers(Vec<pb::Failover>),
     /// Its keys as TOML, or why they cannot be read.
@@ -91,6 +98,15 @@ pub enum InstanceResponse {
     Ended(bool),
     /// The instance is about to stop.
     Stopping,
+}
+
+/// The stored bytes in one copy of a set that leave it if slots move.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotSizes {
+    /// The tables and indexes that are spread over all slots.
+    pub hashed: u64,
+    /// Those that lie whole in one slot, by that slot.
+    pub homes: BTreeMap<u16, u64>,
 }
 
 /// The state of a copy, including its whole log. Times are those of its set's timestamps.

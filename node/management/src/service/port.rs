@@ -223,8 +223,9 @@ pub trait BackupPort: Send + Sync {
     /// Reads the manifest of a backup.
     async fn origin(&self, place: &BackupLocation, backup: &str) -> Result<Origin, String>;
 
-    /// The compressed size of the full backup with which the chain of a backup begins.
-    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str) -> Result<u64, String>;
+    /// The compressed size of the full backup with which the chain of a backup begins. If `tables` are named, a low
+    /// estimate of their part of it, which reads a sample of the backup.
+    async fn full_backup_bytes(&self, place: &BackupLocation, backup: &str, tables: &[String]) -> Result<u64, String>;
 
     /// The tables that a restore of those with these names from a backup includes, and the partial ones among them.
     /// Fails if one does not exist.

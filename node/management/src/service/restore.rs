@@ -201,16 +201,26 @@ impl AdminService {
         after.apply(command)?;
         let new = Vec::from_iter(after.databases.values().filter(|it| !model.databases.contains_key(&it.number)));
         check_majorities(&after, &new)?;
-        let mut sizes = Vec::new();
-        for database in new {
-            // The size of single tables is not known.
-            if let Some(BackupRequest { kind: JobKind::Restore(backup), location, .. }) =
-                database.backups.incomplete().map(|job| &job.request).filter(|request| request.tables.is_empty())
-            {
-                sizes.push((database, self.port.full_backup_bytes(location, backup).await.map_err(unusable)?));
+        let free = self.free_space().await?;
+        let check = async |measures_tables: bool| {
+            let mut sizes = Vec::new();
+            for database in &new {
+                if let Some(BackupRequest { kind: JobKind::Restore(backup), location, tables, .. }) =
+                    database.backups.incomplete().map(|job| &job.request)
+                {
+                    let tables = if measures_tables { &tables[..] } else { &[] };
+                    let bytes = self.port.full_backup_bytes(location, backup, tables).await.map_err(unusable)?;
+                    sizes.push((*database, bytes));
+                }
             }
+            free.check_restore(&after, &sizes)
+        };
+        // Single tables take long to measure, and fit if their whole backup does.
+        let has_tables = new.iter().filter_map(|it| it.backups.incomplete()).any(|job| !job.request.tables.is_empty());
+        match check(false).await {
+            Err(_) if has_tables => Ok(check(true).await?),
+            checked => Ok(checked?),
         }
-        Ok(self.free_space().await?.check_restore(&after, &sizes)?)
     }
 
     /// The backups of the selected databases, or of all if `database` is empty.
