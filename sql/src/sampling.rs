@@ -19,7 +19,9 @@ pub use schedule::{Budget, SampleKind, Schedule};
 
 use crate::catalog::{Index, Statistics, Table};
 use crate::error::Error;
-use crate::storage::{Database, Declarations, Placement, RangeRows, RangeScan, Transaction, TransactionOptions};
+use crate::storage::{
+    Database, Declarations, Placement, RangeRows, RangeScan, StoredRow, Transaction, TransactionOptions,
+};
 use crate::table_statistics::{Origin, Purpose, TableStatistics};
 use crate::value::timestamp_from_system;
 
@@ -50,12 +52,19 @@ pub trait Source: Send {
 pub struct TransactionSource<'a> {
     transaction: &'a mut dyn Transaction,
     placement: Placement,
+    /// As [`RangeScan::client`].
+    client: bool,
 }
 
 impl<'a> TransactionSource<'a> {
     /// A source for the rows and index entries of `table`.
     pub fn new(transaction: &'a mut dyn Transaction, table: &Table) -> Self {
-        TransactionSource { transaction, placement: Placement::of_all(table) }
+        TransactionSource { transaction, placement: Placement::of_all(table), client: true }
+    }
+
+    /// A source for the rows in `placement` as DDL reads them, which may be newer than the client's read view.
+    pub(crate) fn validated(transaction: &'a mut dyn Transaction, placement: Placement) -> Self {
+        TransactionSource { transaction, placement, client: false }
     }
 }
 
@@ -73,7 +82,7 @@ impl Source for TransactionSource<'_> {
                 continue;
             }
             let ranges = positions.iter().map(|at| (self.placement, probes[*at].range.clone())).collect();
-            let scan = RangeScan { ranges, reverse, rows_max, short: false, client: true };
+            let scan = RangeScan { ranges, reverse, rows_max, short: false, client: self.client };
             let found = self.transaction.scan_ranges(&scan).await?;
             positions.into_iter().zip(found).for_each(|(at, rows)| results[at] = rows);
         }
@@ -87,6 +96,12 @@ impl Source for TransactionSource<'_> {
 /// The source's errors, and XX001 for a row that does not match `table`.
 pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<TableStatistics, Error> {
     estimate::of_table(table, &walk::sample(table.storage_id, source).await?).await
+}
+
+/// Samples a table's stored rows in blocks of neighbours. Each comes with the number of such blocks that it stands for.
+pub(crate) async fn row_blocks(table: &Table, source: &mut dyn Source) -> Result<Vec<(Vec<StoredRow>, f64)>, Error> {
+    let blocks = walk::sample(table.storage_id, source).await?.blocks;
+    Ok(blocks.into_iter().map(|block| (block.rows, block.weight)).collect())
 }
 
 /// Estimates for a caller that cannot wait for the background sampler: the cached ones if they are recent, or else a

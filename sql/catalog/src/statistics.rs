@@ -122,7 +122,7 @@ pub struct CopyProgress {
     pub excluded_rows: u64,
 }
 
-/// How far a statement has come that rewrites a table while its writers wait.
+/// How far a statement has come that rewrites or indexes a table while its writers wait.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct RewriteProgress {
     pub table: u32,
@@ -133,11 +133,21 @@ pub struct RewriteProgress {
     pub elapsed: Duration,
 }
 
+/// The reason for an index build that blocks writers.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum IndexCommand {
+    Create,
+    /// With the index's id.
+    Reindex(u32),
+}
+
 /// The progress of work that ends with its statement. Online builds outlive their session, and store theirs instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Progress {
     Copy(CopyProgress),
     Rewrite(RewriteProgress),
+    /// A row counts as written once its entries are.
+    IndexBuild(IndexCommand, RewriteProgress),
 }
 
 /// A session's [`Progress`], as it is sent to other sessions.

@@ -29,6 +29,7 @@ mod partitions;
 mod placement;
 mod policies;
 mod privileges;
+mod progress;
 mod publications;
 mod ranges;
 mod rewrite;
@@ -96,7 +97,7 @@ pub(crate) async fn run(
         single_statement,
         created: None,
         build: None,
-        rewriting: None,
+        blocking_work: None,
     };
     editor.lock_targets(ddl).await?;
     let before = editor.catalog();
@@ -179,8 +180,7 @@ struct Editor<'a> {
     /// The table that this statement creates, and that therefore has no rows.
     created: Option<u32>,
     build: Option<Build>,
-    /// The rewrite that is running.
-    rewriting: Option<rewrite::Rewriting>,
+    blocking_work: Option<progress::BlockingWork>,
 }
 
 impl Editor<'_> {

@@ -258,6 +258,7 @@ async fn backfill(
     context: &StatementContext,
     timer: &dyn Timer,
 ) -> Result<bool, Error> {
+    retry_step(timer, || Box::pin(build.check_space(context))).await?;
     let (mut reported, meter) = (Instant::now(), RateMeter::start(&build));
     let (mut batch_rows, mut failed_passes) = (BATCH_ROWS_MIN, 0);
     // Only a complete pass advances the stored position. After a failure, passes start short and double in length.

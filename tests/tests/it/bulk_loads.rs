@@ -241,6 +241,31 @@ async fn another_gateway_shows_the_progress_of_a_rewrite_and_cancels_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn another_gateway_shows_the_progress_of_a_blocking_index_build_and_cancels_it() {
+    let grid = Grid::start().await;
+    let (mut session, mut watcher) = (grid.session(1), grid.session(2));
+    let slow = "CREATE FUNCTION slow(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
+        'DECLARE until timestamptz = clock_timestamp() + ''1 ms''; BEGIN
+             WHILE clock_timestamp() < until LOOP END LOOP; RETURN id;
+         END'";
+    session.batch(&format!("{TABLE}; {slow}; {}", load(1, ROWS))).await.unwrap();
+    let cancel = eventually("the build shows its time left", SETTLE, async || {
+        let running = "SELECT count(pg_cancel_backend(pid)) FROM pg_stat_progress_create_index
+            WHERE relid = 't'::regclass AND command = 'CREATE INDEX' AND phase LIKE 'building index: about % s left'
+            AND tuples_done BETWEEN 1 AND tuples_total";
+        ensure!(grid.session(2).number(running).await? == 1);
+        Ok(())
+    });
+    let (built, ()) = tokio::join!(session.batch("BEGIN; CREATE INDEX ON t (slow(id))"), cancel);
+    assert_eq!(built.unwrap_err().code(), Some("57014"));
+    let shown = "SELECT count(*) FROM pg_stat_progress_create_index";
+    assert_eq!(watcher.number(shown).await.unwrap(), 0);
+    session.batch("ROLLBACK").await.unwrap();
+    session.batch(&format!("DO $$ BEGIN CREATE INDEX ON t (n); ASSERT ({shown}) = 0; END $$")).await.unwrap();
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_right_after_a_file_leaves_equal_replicas() {
     for (loaded, step) in [(0, &*load(1, ROWS)), (ROWS, "CREATE INDEX IF NOT EXISTS i ON t (v)")] {
         let mut grid = Grid::start_with(Options { power_cuts: true, ..Options::default() }).await;

@@ -158,37 +158,142 @@ mod long {
         grid.finish().await;
     }
 
+    /// A file system of 1 GiB for the third instance, whose default reserve is therefore 256 MiB.
+    struct SmallDisk {
+        data: PathBuf,
+        /// Stands for other programs' files.
+        ballast: File,
+    }
+
+    impl SmallDisk {
+        async fn mount(grid: &mut Grid) -> SmallDisk {
+            let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
+            grid.kill(3);
+            let process = grid.instance(3).start_as(command);
+            grid.settled().await;
+            let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
+            SmallDisk { ballast: File::create(data.join("ballast")).unwrap(), data }
+        }
+
+        /// Makes exactly this much space available.
+        fn leave(&self, mib: u64) {
+            let has = self.ballast.metadata().unwrap().len();
+            let size = has + quorate_files::disk_space(&self.data).unwrap().available - mib * MIB;
+            self.ballast.set_len(size).unwrap();
+            nix::fcntl::posix_fallocate(&self.ballast, 0, size.try_into().unwrap()).unwrap();
+        }
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs the right to mount a file system: make test-long runs it"]
-    async fn a_small_disk_refuses_a_restore_and_warns_of_a_redistribution() {
-        let config = "disk_reserve = '32MiB'".to_owned();
+    async fn a_small_disk_refuses_a_restore_and_a_redistribution() {
+        let config = "disk_reserve = '32MiB'\nlog_retention_time = '1s'".to_owned();
         let mut grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
-        let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
-        grid.kill(3);
-        let process = grid.instance(3).start_as(command);
-        grid.settled().await;
-        let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
-        let mut session = grid.session(1);
-        must(&mut session, "CREATE TABLE t (id uuid PRIMARY KEY, v text)").await;
-        for _ in 0..8 {
+        let (disk, mut session) = (SmallDisk::mount(&mut grid).await, grid.session(1));
+        for table in ["t", "small"] {
+            let create = format!("CREATE TABLE {table} (id uuid PRIMARY KEY, v text) DISTRIBUTE BY HOME (0)");
+            must(&mut session, &create).await;
+        }
+        must(&mut session, "INSERT INTO small VALUES (gen_random_uuid())").await;
+        for _ in 0..16 {
             must(&mut session, &insert_mib("t")).await;
         }
         let location = tempfile::tempdir().unwrap();
         grid.admin().must(&format!("dbBackup demo -to {}", location.path().display())).await;
-        until_stored(&data, "all is flushed", 7..).await;
+        until_stored(&disk.data, "all is flushed", 15..).await;
 
         // Copies leave 256 MiB free.
-        let ballast = File::create(data.join("ballast")).unwrap();
-        let size = quorate_files::disk_space(&data).unwrap().available - 250 * MIB;
-        nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
-        let restore = format!("dbRestore demo -from {} -as copy", location.path().display());
+        let restore = |name: &str| format!("dbRestore demo -from {} -as {name}", location.path().display());
+        for refused in [restore("copy"), restore("copy -table t")] {
+            disk.leave(200);
+            assert_admin_refused(&grid, &refused, "cannot hold the backup; localhost.instance3 would receive").await;
+        }
         let distribute = "dbDistribute demo -replicaSets 2 -dryRun";
-        assert_admin_refused(&grid, &restore, "cannot hold the backup; localhost.instance3 would receive").await;
-        assert!(grid.admin().must(distribute).await.contains("equally large, localhost.instance3 would receive"));
+        disk.leave(262);
+        assert!(!grid.admin().must(distribute).await.contains("Warning"), "the tables' slot stays");
+        disk.leave(262);
+        grid.admin().must(&restore("part -table small")).await;
 
-        ballast.set_len(0).unwrap();
+        disk.ballast.set_len(0).unwrap();
+        must(&mut session, "ALTER TABLE t DISTRIBUTE BY HASH").await;
+        until_stored(&disk.data, "both versions of the table are flushed", 30..).await;
+        disk.leave(200);
+        let shortage = "cannot hold the moving rows; localhost.instance3 would receive";
+        assert_admin_refused(&grid, "dbDistribute demo -replicaSets 2 -apply", shortage).await;
+        let forced = grid.admin().must(&format!("{distribute} -force")).await;
+        assert!(forced.contains("equally large, localhost.instance3 would receive"), "{forced}");
+
+        disk.ballast.set_len(0).unwrap();
         assert!(!grid.admin().must(distribute).await.contains("Warning"));
-        grid.admin().must(&restore).await;
+        grid.admin().must(&restore("copy")).await;
+        grid.finish().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs the right to mount a file system: make test-long runs it"]
+    async fn a_small_disk_refuses_the_builds_and_rewrites_that_do_not_fit_whatever_the_statistics_say() {
+        let config = "log_retention_time = '1s'".to_owned();
+        let mut grid = Grid::start_with(Options { config, ..Options::default() }).await;
+        let (disk, mut loader) = (SmallDisk::mount(&mut grid).await, grid.session(1));
+        let setup = "CREATE TABLE t (id int PRIMARY KEY, gone int, v text) DISTRIBUTE BY HASH (id);
+            ALTER TABLE t DROP gone; INSERT INTO t VALUES (0, '');
+            CREATE TABLE copied (LIKE t INCLUDING ALL) DUPLICATE";
+        must(&mut loader, setup).await;
+        // Only the loader's gateway learns that the table grows.
+        for gateway in [2, 3] {
+            must(&mut grid.session(gateway), "ANALYZE t").await;
+        }
+        let noise = vec!["md5(random()::text)"; 32].join(" || ");
+        must(&mut loader, &format!("INSERT INTO t SELECT i, {noise} FROM generate_series(1, 24000) i")).await;
+        must(&mut loader, "INSERT INTO copied SELECT * FROM t WHERE id <= 8000").await;
+        until_stored(&disk.data, "all is flushed", 45..).await;
+
+        // An instance measures its disk only periodically, and its compactions take and free space. So a statement is
+        // repeated until it is refused. Otherwise it divides by zero before it has written much.
+        let await_refusal = async |statement: &str| {
+            eventually(&format!("{statement} is refused"), SETTLE, async || {
+                disk.leave(262);
+                let failure = grid.session(3).batch(statement).await.err().context("it has succeeded")?;
+                ensure!(failure.code() == Some("53100") && failure.to_string().contains("or rewrite"), "{failure}");
+                Ok(())
+            })
+            .await;
+        };
+        let (index, conversion) = ("(v, (1 / (id % 100)))", "ALTER v TYPE bytea USING (v || 1 / (id % 100))::bytea");
+        for statement in [
+            format!("CREATE INDEX ON t {index}"),
+            format!("CREATE INDEX ON t {index} WHERE id > 2000"),
+            format!("CREATE INDEX ON copied {index}"),
+            format!("ALTER TABLE t {conversion}"),
+            format!("BEGIN; CREATE INDEX ON t {index}"),
+            format!("BEGIN; ALTER TABLE t {conversion}"),
+            "BEGIN; ALTER TABLE t ADD n int DEFAULT 1 / (0 * random())::int".to_owned(),
+        ] {
+            await_refusal(&statement).await;
+        }
+        let await_tight_disk = async || await_refusal(&format!("BEGIN; CREATE INDEX ON t {index}")).await;
+        // The refusal has to come before the errors of the instances that read the other parts.
+        eventually("the instance refuses its part of another gateway's build", SETTLE, async || {
+            await_tight_disk().await;
+            let built = grid.session(2).batch("CREATE INDEX ON t (v, (1 / (1 - id / 23900)))").await;
+            ensure!(built.as_ref().is_err_and(|it| it.to_string().contains("or rewrite")), "{built:?}");
+            Ok(())
+        })
+        .await;
+        for statement in [
+            "CREATE INDEX ON t (v) WHERE id < 1000",
+            "BEGIN; CREATE INDEX ON t (rpad(left(v, 1), 1000, 'x')); ROLLBACK",
+            "BEGIN; ALTER TABLE t ALTER v TYPE int USING length(v); ROLLBACK",
+            "BEGIN; ALTER TABLE t DROP v, ADD n int DEFAULT random(); ROLLBACK",
+            "BEGIN; DELETE FROM t WHERE id > 100; CREATE INDEX ON t (v); ROLLBACK",
+        ] {
+            eventually(&format!("{statement} fits"), SETTLE, async || {
+                await_tight_disk().await;
+                Ok(grid.session(3).batch(statement).await?)
+            })
+            .await;
+        }
+        disk.ballast.set_len(0).unwrap();
         grid.finish().await;
     }
 
@@ -204,11 +309,8 @@ mod long {
             ..Options::default()
         })
         .await;
-        let command = grid.instance(3).command_in_file_system(1024).expect("a file system can be mounted");
-        grid.kill(3);
-        let process = grid.instance(3).start_as(command);
-        grid.settled().await;
-        let data = PathBuf::from(format!("/proc/{process}/root{}", grid.instance(3).data().display()));
+        let disk = SmallDisk::mount(&mut grid).await;
+        let data = disk.data.clone();
         let mut session = grid.session(2);
         must(
             &mut session,
@@ -224,13 +326,7 @@ mod long {
             }
         }
         // Other files take so much space that none of the following steps restores the reserve.
-        let ballast = File::create(data.join("ballast")).unwrap();
-        let leave = |mib: u64| {
-            let has = ballast.metadata().unwrap().len();
-            let size = has + quorate_files::disk_space(&data).unwrap().available - mib * MIB;
-            ballast.set_len(size).unwrap();
-            nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
-        };
+        let leave = |mib| disk.leave(mib);
         leave(150);
         await_verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
         eventually("a gateway elsewhere refuses", SETTLE, async || {
@@ -248,10 +344,9 @@ mod long {
         leave(300);
         await_verdict(&grid, "healthy").await;
         let mut builder = grid.session(3);
-        must(&mut builder, "ANALYZE t").await;
         // A compaction may have freed enough for the builds since.
         leave(300);
-        let refusal = builder.batch("CREATE UNIQUE INDEX ON t (v) INCLUDE (v)").await.unwrap_err();
+        let refusal = builder.batch("CREATE INDEX ON t (reverse(v)) INCLUDE (v)").await.unwrap_err();
         assert!(refusal.to_string().contains("not enough disk space to index"), "{refusal}");
         for copy in ["ALTER TABLE t DUPLICATE", "BEGIN; ALTER TABLE t DUPLICATE"] {
             let refusal = grid.session(3).batch(copy).await.unwrap_err();
@@ -297,7 +392,7 @@ mod long {
             }
         };
         assert!(refusal.to_string().contains("nearly full"), "{refusal}");
-        ballast.set_len(0).unwrap();
+        disk.ballast.set_len(0).unwrap();
         await_verdict(&grid, "healthy").await;
         grid.finish().await;
     }

@@ -63,10 +63,6 @@ impl Backfill for SessionTransaction {
     }
 
     fn require_space(&mut self, source: &Table, destination: &Table, size: BuildSize) -> Result<(), Error> {
-        // Neither estimate knows of this transaction's deletions.
-        if self.locks.deleted_from.contains(source.storage_id) {
-            return Ok(());
-        }
         let stored = |set| self.database.router.local_size(set, [range_of(source.storage_id)].into_iter());
         let local =
             Vec::from_iter(self.catalog_snapshot.sets.iter().filter_map(|(set, slots)| Some((slots, stored(*set)?))));
@@ -92,9 +88,7 @@ impl Backfill for SessionTransaction {
             .with_detail(format!(
                 "Instance {instance} would need about {needed} MiB, and has {free} MiB beyond disk_reserve."
             ))
-            .with_hint(
-                "Free disk space there, or add hosts and replica sets. If the table has shrunk, run ANALYZE first.",
-            ))
+            .with_hint("Free disk space there, or add hosts and replica sets."))
     }
 
     fn snapshot_timestamp(&mut self) -> Option<u64> {

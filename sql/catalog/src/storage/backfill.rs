@@ -77,12 +77,12 @@ impl Backfill for NoBackfill {
     }
 }
 
-/// Two estimates of the space that the entries of a build take, from the table's first rows. Those may be untypical,
-/// and the table's files may be mostly garbage, so the lower estimate counts.
+/// Two estimates of the space that the entries of a build take. The table's files may be mostly garbage, and a sample
+/// may count too many rows, so the lower estimate counts.
 #[derive(Clone, Copy, Debug)]
 pub struct BuildSize {
     /// As a multiple of the space of the table's rows.
     pub ratio: f64,
-    /// In bytes of one copy, by the estimated number of rows.
+    /// In compressed bytes of one copy, by the estimated number of rows.
     pub bytes: f64,
 }

@@ -1,4 +1,4 @@
-//! Indexes: `pg_index`, `pg_indexes`, and how far their builds have come.
+//! Indexes: `pg_index` and `pg_indexes`.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::parse::ddl::Timing;
 use crate::types::Extended;
 use crate::value::Value;
 
-pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
+pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES];
 
 pub(super) fn indexes<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
     sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, Index::as_written(index))))
@@ -72,47 +72,5 @@ system_table! {
         "indexname" "name" by Name = index.name.as_str();
         "tablespace" "name" = Value::Null;
         "indexdef" "text" = index_definition(table, &sources.catalog.with_visible_classes(&index, &sources.context.search_path()?), false, &|text| sources.show(table, text));
-    }
-}
-
-/// PostgreSQL too adds a detail after a colon.
-fn phase(rows_left: u64, rows_per_second: Option<u64>) -> String {
-    match rows_per_second.filter(|rate| *rate > 0 && rows_left > 0) {
-        Some(rate) => format!("building index: about {} s left", rows_left.div_ceil(rate)),
-        None => "building index".to_owned(),
-    }
-}
-
-system_table! {
-    PROGRESS = "pg_catalog"."pg_stat_progress_create_index"(12309),
-    |sources| (sources.builds)()?,
-    |build| {
-        "pid" "int4" = build.process_id;
-        "datid" "oid" = Value::Oid(sources.context.database_oid());
-        "datname" "name" = sources.database;
-        "relid" "oid" = Value::Oid(build.table);
-        "index_relid" "oid" = Value::Oid(build.index);
-        "command" "text" = sources.catalog.index(build.index).map_or("ALTER TABLE", |_| "CREATE INDEX CONCURRENTLY");
-        "phase" "text" = phase(build.rows.saturating_sub(build.rows_done), build.rows_per_second);
-        "lockers_total" "int8" = 0i64;
-        "lockers_done" "int8" = 0i64;
-        "current_locker_pid" "int8" = 0i64;
-        "blocks_total" "int8" = 0i64;
-        "blocks_done" "int8" = 0i64;
-        "tuples_total" "int8" = i64::try_from(build.rows).ok();
-        "tuples_done" "int8" = i64::try_from(build.rows_done).ok();
-        "partitions_total" "int8" = 0i64;
-        "partitions_done" "int8" = 0i64;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_time_left_is_shown_once_the_rows_and_the_rate_are_known() {
-        assert_eq!(super::phase(1001, Some(100)), "building index: about 11 s left");
-        for (rows_left, rate) in [(0, Some(100)), (5, Some(0)), (5, None)] {
-            assert_eq!(super::phase(rows_left, rate), "building index");
-        }
     }
 }

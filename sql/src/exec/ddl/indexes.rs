@@ -11,6 +11,7 @@ use crate::catalog::{Index, IndexKey, Role, Table, TermKind, check_key_types};
 use crate::error::{Error, SqlState};
 use crate::exec::context::StatementContext;
 use crate::exec::dml::exclusion::Exclusion;
+use crate::exec::maintenance::disk_space::require_space;
 use crate::exec::maintenance::index_build::{ExternalSort, replacement};
 use crate::exec::maintenance::old_rows::reword_for_existing_row;
 use crate::exec::query::source::FoundRow;
@@ -19,7 +20,8 @@ use crate::logical::target::BoundIndex;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
 use crate::physical::access::Access;
-use crate::storage::{Isolation, Scan};
+use crate::statistics::IndexCommand;
+use crate::storage::{Isolation, Placement, Scan};
 use crate::types::Type;
 use crate::virtual_tables::operator_class_name;
 
@@ -218,7 +220,7 @@ impl Editor<'_> {
         table.indexes.push(index.clone());
         self.save(table.clone())?;
         if !index.building {
-            return Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error));
+            return self.fill(&table, &index, IndexCommand::Create).await;
         }
         self.begin_build(table.id, index.id).await
     }
@@ -242,26 +244,39 @@ impl Editor<'_> {
     }
 
     /// Writes all entries of an empty index.
-    async fn fill(&mut self, table: &Table, index: &Index) -> Result<(), Error> {
+    async fn fill(&mut self, table: &Table, index: &Index, command: IndexCommand) -> Result<(), Error> {
         if self.created == Some(table.id) || index.stores_nothing() {
             return Ok(());
         }
+        let filled = Box::pin(self.write_entries(table, index, command)).await;
+        self.end_progress();
+        filled.map_err(|error| reword_for_existing_row(table, error))
+    }
+
+    async fn write_entries(&mut self, table: &Table, index: &Index, command: IndexCommand) -> Result<(), Error> {
         let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
         let bound = context.binder().bound_index(table, index)?;
         let (mut rows, mut sort) =
             (self.rows_with_writers_blocked(table).await?, ExternalSort::new(&self.context, usize::MAX));
+        let entries = |found: FoundRow| bound.entries(table, &Scope::of(&context), &found.key, &found.row);
+        let source = (&Arc::new(table.clone()), Placement::of_all(table));
+        Box::pin(require_space(source, table, &entries, self.transaction)).await?;
+        self.begin_progress(table, Some(command));
         let may_query_older_rows = self.context.settings.isolation() == Isolation::RepeatableRead
             && !self.single_statement
             && !table.is_temporary()
             && index.role != Role::Anchor;
         let mut checksum = may_query_older_rows.then(EntryChecksum::default);
         while let Some(page) = rows.next(self.transaction).await? {
+            let (row_count, mut entry_count) = (page.len(), 0);
             for found in page {
-                for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
+                for entry in entries(found)? {
+                    entry_count += 1;
                     checksum.iter_mut().for_each(|checksum| checksum.add(&entry.key, &entry.value));
                     sort.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
                 }
             }
+            self.report_indexed(row_count, entry_count);
             self.spill_or_flush(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
@@ -347,7 +362,7 @@ impl Editor<'_> {
                 index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);
                 self.edit(id, |table| table.indexes[position] = index.clone())?;
                 let table = self.table(id);
-                Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error))?;
+                self.fill(&table, &index, IndexCommand::Reindex(index.id)).await?;
             }
         }
         Ok(())

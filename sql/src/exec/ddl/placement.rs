@@ -135,10 +135,6 @@ impl Editor<'_> {
         if !allows_shadow_rows || !self.should_build_online(&old).await? {
             return self.rewrite(new, &[]).await;
         }
-        // A bulk build makes this check itself.
-        if !self.transaction.index_builds().can_backfill(&new) {
-            self.require_space_for_copy(&old, &new)?;
-        }
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);
         let (storage_id, shadow_table) =

@@ -1,23 +1,22 @@
 //! Rewrites all rows of a table under new storage ids, when their keys or the on-disk format of a column change.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use super::Editor;
 use crate::cancel::yield_now;
 use crate::catalog::{Column, ShadowTable, Table};
 use crate::error::Error;
 use crate::exec::build_progress::Build;
-use crate::exec::dml::row_writer::RowWriter;
+use crate::exec::dml::row_writer::{RowWriter, encode};
+use crate::exec::maintenance::disk_space::require_space;
 use crate::exec::maintenance::index_build::ExternalSort;
 use crate::exec::maintenance::old_rows::reword_for_existing_row;
 use crate::exec::query::evaluate::StoredEvaluator;
+use crate::exec::query::source::FoundRow;
 use crate::key;
-use crate::logical::expression::Expr;
-use crate::logical::target::codec;
-use crate::statistics::{Progress, RewriteProgress};
-use crate::storage::{BuildSize, Placement, Scan, StoredRow};
-use crate::table_statistics::Purpose;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::target::{Record, codec};
+use crate::storage::{Placement, Scan, StoredRow};
 use crate::value::Value;
 
 /// A row up to this size stays within the row size limit whatever its new key is, so it needs no size check.
@@ -39,14 +38,6 @@ fn only_gains_key(old: &Table, new: &Table) -> bool {
         && old.columns.iter().zip(&new.columns).enumerate().all(is_same)
 }
 
-/// A rewrite in progress.
-pub(super) struct Rewriting {
-    progress: RewriteProgress,
-    began: Instant,
-    /// The storage id whose statistics estimate the rows. A temporary table has none.
-    sampled: Option<u32>,
-}
-
 impl Editor<'_> {
     /// Gives a table and its indexes new, empty storage. The indexes then count as complete.
     pub(super) async fn renew_storage(&mut self, table: &mut Table) -> Result<(), Error> {
@@ -60,15 +51,33 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Fails with 53100 if this instance's disk clearly cannot hold its share of the rows of `old` once more.
-    pub(super) fn require_space_for_copy(&mut self, old: &Table, new: &Table) -> Result<(), Error> {
-        let statistics = &self.context.database.gateways().session_registry().table_statistics;
-        // The size of the stored rows includes their dropped columns.
-        let is_measurable = !old.is_temporary() && new.layout.len() == new.columns.len();
-        let known = is_measurable.then(|| statistics.get(old.storage_id, Purpose::Display)).flatten();
-        let Some(known) = known else { return Ok(()) };
-        let size = BuildSize { ratio: 1.0, bytes: known.table_bytes() as f64 };
-        self.transaction.index_builds().require_space(old, new, size)
+    /// Fails with 53100 if this instance's disk clearly cannot hold its share of a rewrite's rows and index entries. A
+    /// new value counts as NULL if computing it may have side effects.
+    async fn require_space_for_rewrite(
+        &mut self,
+        old: &Table,
+        new: &Table,
+        changed: &[(usize, Expr)],
+    ) -> Result<(), Error> {
+        let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
+        let target = as_owner.binder().target(Arc::new(new.clone()))?;
+        self.block_writers(old).await?;
+        let records = |FoundRow { placement, key, row: old_row, .. }| {
+            let mut row = old_row.clone();
+            row.resize(new.columns.len(), Value::Null);
+            for (position, value) in changed {
+                let is_pure = !value.is_volatile() && !value.must_await();
+                row[*position] = if is_pure { value.eval(&Scope::of(&self.context), &old_row)? } else { Value::Null };
+            }
+            let mut records = Vec::new();
+            for bound in &target.indexes {
+                records.extend(bound.entries(new, &Scope::of(&as_owner), &key, &row)?);
+            }
+            let value = encode(&target, (&key, &row), None, &as_owner)?;
+            records.push(Record { placement, key, value, exclusive: false });
+            Ok(records)
+        };
+        require_space((&Arc::new(old.clone()), Placement::of_all(old)), new, &records, self.transaction).await
     }
 
     /// Saves `table`, and copies the rows of its previous version. `changed` has the position of each column that gets
@@ -78,10 +87,6 @@ impl Editor<'_> {
             return self.save(table);
         }
         let old = self.table(table.id);
-        // A converted column may become much shorter.
-        if changed.iter().all(|(position, _)| *position >= old.columns.len()) {
-            self.require_space_for_copy(&old, &table)?;
-        }
         self.renew_storage(&mut table).await?;
         self.save(table.clone())?;
         // Bind all CHECK constraints to verify that they fit the new definition, but do not apply the NOT VALID ones to
@@ -89,35 +94,15 @@ impl Editor<'_> {
         self.context.binder().target(Arc::new(table.clone()))?;
         table.checks.retain(|check| check.valid);
         table.foreign_keys.clear();
-        let progress = RewriteProgress { table: old.id, ..RewriteProgress::default() };
-        let sampled = (!old.is_temporary()).then_some(old.storage_id);
-        self.rewriting = Some(Rewriting { progress, began: Instant::now(), sampled });
-        self.report_rewritten(0, 0);
+        Box::pin(self.require_space_for_rewrite(&old, &table, changed)).await?;
+        self.begin_progress(&old, None);
         let copied = if changed.is_empty() && only_gains_key(&old, &table) {
             Box::pin(self.rekey_rows(&old, &table)).await
         } else {
             Box::pin(self.copy_rows(&old, &table, changed)).await
         };
-        self.rewriting = None;
-        self.context.session_state.coordination.registry_entry.activity().set_progress(None);
+        self.end_progress();
         copied.map_err(|error| reword_for_existing_row(&table, error))
-    }
-
-    /// Adds rows to those that `pg_stat_progress_cluster` shows. Does nothing outside a rewrite.
-    fn report_rewritten(&mut self, read: usize, written: usize) {
-        let Some(Rewriting { progress, began, sampled }) = &mut self.rewriting else { return };
-        // The wait for writers says nothing about the rate.
-        if progress.rows_read == 0 {
-            *began = Instant::now();
-        }
-        progress.rows_read += read as u64;
-        let statistics = &self.context.database.gateways().session_registry().table_statistics;
-        let estimate = sampled.and_then(|storage_id| statistics.rows_for_scan(storage_id, progress.rows_read));
-        progress.estimated_rows = estimate.map_or(0, |rows| rows as u64);
-        progress.rows_written += written as u64;
-        progress.elapsed = began.elapsed();
-        let entry = &self.context.session_state.coordination.registry_entry;
-        entry.activity().set_progress(Some(Progress::Rewrite(*progress)));
     }
 
     /// Starts a [`Build`] that rewrites one column online. `new` is the table's definition once the build has finished.

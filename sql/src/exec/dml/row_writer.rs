@@ -699,7 +699,7 @@ fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
 }
 
 /// Encodes a row for storage. Without `xmin`, it gets the transaction's version.
-fn encode(
+pub(crate) fn encode(
     target: &Target,
     (key, row): KeyedRow<'_>,
     xmin: Option<Xid>,

@@ -16,6 +16,7 @@ mod bulk;
 mod external_sort;
 mod shuffle;
 mod sorted_run;
+mod space;
 
 use std::sync::Arc;
 

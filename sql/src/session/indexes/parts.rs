@@ -107,11 +107,6 @@ impl Driver<'_> {
             self.reset_count();
             Positions { parts: vec![Position::default(); division.sources.len()], layout: division.layout.clone() }
         });
-        // Only readers check their disks, and this instance may lead no set. So check its disk too.
-        match self.build.check_space(self.context).await {
-            Err(error) if !is_retryable_step(&error) => return Err(error),
-            _ => {}
-        }
         let (passes, context, timer) = (self.passes.clone(), self.context, self.timer);
         let work = async {
             match division.crosses_sets {
@@ -176,11 +171,7 @@ impl Driver<'_> {
         let leader = gateways.leader_of(slot).filter(|_| failures < REMOTE_FAILURES_MAX);
         let (build, part) =
             (Build { from, ..self.build.clone() }, TablePart { routing: division.layout.routing, slot });
-        self.passes.add(
-            leader.unwrap_or(gateways.own_number()),
-            PassSpec { build, part, role, runs_max },
-            division.storage_id,
-        )
+        self.passes.add(leader.unwrap_or(gateways.own_number()), PassSpec { build, part, role, runs_max })
     }
 
     /// The step that a response reports. `None` if the pass has failed in a way that another may not.

@@ -89,11 +89,6 @@ impl Pass {
         if matches!(self.phase, Phase::Receiving) { self.load.receive(batch).await.map(Some) } else { Ok(None) }
     }
 
-    /// As [`BulkLoad::set_estimated_rows`].
-    pub(super) fn set_estimated_rows(&mut self, rows: Option<f64>) {
-        self.load.set_estimated_rows(rows);
-    }
-
     /// Does a piece of work, and pauses if other sessions are writing.
     pub(super) async fn step(&mut self, database: &dyn Database, timer: &dyn Timer) -> Result<PassStep, Error> {
         let (began, own_commits) =

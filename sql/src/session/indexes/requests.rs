@@ -28,8 +28,6 @@ pub(super) enum Request {
         number: u64,
         /// Only in the first request.
         spec: Option<PassSpec>,
-        /// The rows of the whole table, once the session's gateway has statistics.
-        estimated_rows: Option<f64>,
     },
     /// Gives entries to the loader with this id.
     Deliver(u64, EntryBatch),
@@ -94,24 +92,13 @@ pub(super) struct RemotePass {
     pub address: Arc<PassAddress>,
     requests: u64,
     spec: Option<PassSpec>,
-    /// That of the table's rows.
-    storage_id: u32,
-    /// As last reported.
-    rows_done: u64,
 }
 
 impl RemotePass {
     pub(super) async fn step(&mut self, gateways: &dyn Gateways) -> Option<Response> {
-        let estimated_rows =
-            gateways.session_registry().table_statistics.rows_for_scan(self.storage_id, self.rows_done);
-        let request =
-            Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take(), estimated_rows };
+        let request = Request::Step { id: self.address.id, number: self.requests, spec: self.spec.take() };
         self.requests += 1;
-        let response = request.send(gateways, self.address.gateway).await?;
-        if let Response::Worked { rows_done, .. } = response {
-            self.rows_done = rows_done;
-        }
-        Some(response)
+        request.send(gateways, self.address.gateway).await
     }
 }
 
@@ -121,10 +108,10 @@ pub(super) struct LivePasses(Mutex<Vec<Weak<PassAddress>>>);
 
 impl LivePasses {
     /// A new pass, which begins with its first step.
-    pub(super) fn add(&self, gateway: u32, spec: PassSpec, storage_id: u32) -> RemotePass {
+    pub(super) fn add(&self, gateway: u32, spec: PassSpec) -> RemotePass {
         let address = Arc::new(PassAddress { gateway, id: rand::random() });
         self.0.lock().push(Arc::downgrade(&address));
-        RemotePass { address, requests: 0, spec: Some(spec), storage_id, rows_done: 0 }
+        RemotePass { address, requests: 0, spec: Some(spec) }
     }
 
     /// Keeps the passes alive while they get no other request, as when the session waits for a row lock.

@@ -50,9 +50,7 @@ impl IndexWorker {
     pub fn serve<'a>(&'a self, request: &'a [u8], new_session: NewSession<'a>) -> BoxFuture<'a, Option<Bytes>> {
         Box::pin(async move {
             let response = match postcard::from_bytes(request).ok()? {
-                Request::Step { id, number, spec, estimated_rows } => {
-                    self.step((id, number), spec, estimated_rows, new_session).await
-                }
+                Request::Step { id, number, spec } => self.step((id, number), spec, new_session).await,
                 Request::Deliver(id, batch) => self.deliver(id, batch).await,
                 Request::Digest(epoch, scan) => self.digest(epoch, &scan, new_session).await,
                 Request::KeepAlive(id) => {
@@ -81,7 +79,6 @@ impl IndexWorker {
         &self,
         (id, number): (u64, u64),
         spec: Option<PassSpec>,
-        estimated_rows: Option<f64>,
         new_session: NewSession<'_>,
     ) -> Result<Response, Error> {
         let begins_loader = spec.as_ref().is_some_and(|spec| matches!(spec.role, Role::Loader));
@@ -97,7 +94,7 @@ impl IndexWorker {
         let Some(running) = running else { return Ok(Response::Unavailable) };
         let response = match begins_loader {
             true => Response::Worked { rows_to_lock: Vec::new(), rows_done: 0, end: None },
-            false => running.lock().await.work(estimated_rows).await?,
+            false => running.lock().await.work().await?,
         };
         if matches!(response, Response::Worked { end: None, .. }) {
             self.idle.lock().insert((id, number + 1), (running, Instant::now()));
@@ -130,8 +127,7 @@ impl IndexWorker {
 }
 
 impl RunningPass {
-    async fn work(&mut self, estimated_rows: Option<f64>) -> Result<Response, Error> {
-        self.pass.set_estimated_rows(estimated_rows);
+    async fn work(&mut self) -> Result<Response, Error> {
         let (database, timer) = (self.session.database.clone(), self.session.environment.timer.clone());
         let began = Instant::now();
         let step = loop {

@@ -28,7 +28,7 @@ use crate::logical::expression::Scope;
 use crate::logical::target::{BoundIndex, Record, Target, codec};
 use crate::physical::access::Access;
 use crate::row::RowCodec;
-use crate::storage::{BuildSize, Database, Placement, Scan, ScanCursor, SetLayout, StoredRow};
+use crate::storage::{Database, Placement, Scan, ScanCursor, SetLayout, StoredRow};
 use crate::value::Value;
 
 /// Rows that need the locking path.
@@ -54,8 +54,6 @@ pub(crate) struct TablePart {
 #[derive(PartialEq)]
 pub(crate) struct Division {
     pub(crate) layout: SetLayout,
-    /// That of the table's rows.
-    pub(crate) storage_id: u32,
     /// One slot of each set that has rows of the table.
     pub(crate) sources: Vec<u16>,
     /// Whether an entry may belong to another set than its row.
@@ -73,24 +71,14 @@ enum Output {
     ShadowRows(Arc<Target>, Box<Access>),
 }
 
-/// Where a pass gets the number of rows in the whole table, with which it checks the disk space.
-#[derive(Clone, Copy)]
-enum RowEstimate {
-    OwnStatistics,
-    /// From the build's session, once that has one. A gateway that looks up statistics samples the table, so a divided
-    /// build would otherwise take one sample for each instance.
-    Received(Option<f64>),
-}
-
 /// One pass of the bulk path. It derives entries from one snapshot, and loads them in ascending key order.
 pub(crate) struct BulkLoad {
     row_scan: RowScan,
+    /// As [`Build::index`].
+    index: u32,
     scan: Scan,
-    /// Whether the disk space is checked, which needs a page and the table's statistics.
+    /// Whether the disk space is to be checked before the next page.
     checks_space: bool,
-    /// The estimate of the last check. The check is repeated if the estimate doubles.
-    checked_rows: f64,
-    row_estimate: RowEstimate,
     context: StatementContext,
     output: Output,
     /// The table whose placement the entries follow.
@@ -141,18 +129,7 @@ impl Build {
             yield_now().await;
         }
         let sources = if let Placement::Slot(home) = source { vec![home] } else { layout.slots.clone() };
-        let storage_id = table.storage_id;
-        Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, storage_id, sources, crosses_sets: !is_local }))
-    }
-
-    /// Fails with 53100 if this instance clearly lacks the disk space for a build that has just begun.
-    pub(crate) async fn check_space(&self, context: &StatementContext) -> Result<(), Error> {
-        if self.rows_done == 0
-            && let Some(mut load) = self.bulk_load(None, usize::MAX, context).await?.filter(|load| load.checks_space)
-        {
-            load.read_page(None).await?;
-        }
-        Ok(())
+        Ok((rows >= DIVIDED_ROWS_MIN).then_some(Division { layout, sources, crosses_sets: !is_local }))
     }
 
     /// Begins a pass of at most `runs_max` sorted runs over the table, or over one part of it. `None` if storage cannot
@@ -189,14 +166,12 @@ impl Build {
             scan.placement = Placement::Slot(slot);
         }
         let (codec, sort, next_records) = (codec(&table), ExternalSort::new(&context, runs_max), Vec::new());
-        let is_automatic = table.shadow_table.as_ref().is_some_and(|it| it.is_automatic());
         Ok(Some(BulkLoad {
             row_scan,
+            index: self.index,
             scan,
-            // Later passes would count the entries that are already written.
-            checks_space: (self.process_id > 0 || is_automatic) && self.rows_done == 0 && runs_max == usize::MAX,
-            checked_rows: 0.0,
-            row_estimate: RowEstimate::OwnStatistics,
+            // The session has checked its own disk. Later passes would count the entries that are already written.
+            checks_space: part.is_some() && runs_max == usize::MAX && self.needs_space_check(&table),
             context,
             output,
             destination,
@@ -212,11 +187,6 @@ impl Build {
 }
 
 impl BulkLoad {
-    /// Makes the pass use the session's estimate of the table's rows instead of this gateway's statistics.
-    pub(crate) fn set_estimated_rows(&mut self, rows: Option<f64>) {
-        self.row_estimate = RowEstimate::Received(rows);
-    }
-
     /// Makes a new pass a reader.
     pub(crate) fn begin_sending(&mut self) {
         self.shuffle = Some(Shuffle::new(self.row_scan.transaction.index_builds().slots_by_set()));
@@ -269,15 +239,15 @@ impl BulkLoad {
     /// Adds the entries of a page to the sort, or to a reader's batches. Returns the rows that need the locking path,
     /// and where the scan resumes.
     pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<RowPage, Error> {
+        if std::mem::take(&mut self.checks_space) {
+            Box::pin(self.row_scan.require_space(self.index, self.scan.placement, &self.context)).await?;
+        }
         let RowScan { table, transaction } = &mut self.row_scan;
         let page = transaction.scan(&self.scan, from.map(ScanCursor)).await?;
         let (mut row, mut failed) = (vec![Value::Null; table.columns.len()], Vec::new());
-        let rows = page.rows.len();
-        self.rows += rows as u64;
-        let (mut row_bytes, mut entry_bytes) = (0, 0);
+        self.rows += page.rows.len() as u64;
         for stored in page.rows {
             let key = stored.key.clone();
-            row_bytes += key.len() + stored.value.len();
             let entries = match &self.output {
                 Output::Entries { bound, columns } => {
                     self.codec.decode_into(&self.codec.view(&stored.value)?, columns, &mut row)?;
@@ -290,7 +260,6 @@ impl BulkLoad {
             match entries {
                 Ok(entries) => {
                     self.entries_left += entries.len() as u64;
-                    entry_bytes += entries.iter().map(|it| it.key.len() + it.value.len()).sum::<usize>();
                     match &mut self.shuffle {
                         Some(shuffle) => entries.iter().try_for_each(|entry| shuffle.push(entry))?,
                         None => {
@@ -301,21 +270,6 @@ impl BulkLoad {
                 // The row may have been corrected since the snapshot.
                 Err(_) => failed.push((Placement::of_key(table, &key)?, key)),
             }
-        }
-        // The first rows say little about the entries of a partial index.
-        let is_partial = matches!(&self.output, Output::Entries { bound, .. } if bound.index.predicate.is_some());
-        let statistics = &self.context.database.gateways().session_registry().table_statistics;
-        if (self.checks_space && row_bytes > 0 && !is_partial)
-            && let Some(estimated_rows) = match self.row_estimate {
-                RowEstimate::OwnStatistics => statistics.rows_for_scan(table.storage_id, self.rows),
-                RowEstimate::Received(rows) => rows,
-            }
-            && estimated_rows > 2.0 * self.checked_rows
-        {
-            self.checked_rows = estimated_rows;
-            let per = |count: f64| entry_bytes as f64 / count;
-            let size = BuildSize { ratio: per(row_bytes as f64), bytes: per(rows as f64) * estimated_rows };
-            transaction.index_builds().require_space(table, &self.destination, size)?;
         }
         yield_now().await;
         Ok((failed, page.next.map(|cursor| cursor.0)))
