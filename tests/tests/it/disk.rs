@@ -272,14 +272,6 @@ mod long {
             await_refusal(&statement).await;
         }
         let await_tight_disk = async || await_refusal(&format!("BEGIN; CREATE INDEX ON t {index}")).await;
-        // The refusal has to come before the errors of the instances that read the other parts.
-        eventually("the instance refuses its part of another gateway's build", SETTLE, async || {
-            await_tight_disk().await;
-            let built = grid.session(2).batch("CREATE INDEX ON t (v, (1 / (1 - id / 23900)))").await;
-            ensure!(built.as_ref().is_err_and(|it| it.to_string().contains("or rewrite")), "{built:?}");
-            Ok(())
-        })
-        .await;
         for statement in [
             "CREATE INDEX ON t (v) WHERE id < 1000",
             "BEGIN; CREATE INDEX ON t (rpad(left(v, 1), 1000, 'x')); ROLLBACK",
@@ -293,6 +285,14 @@ mod long {
             })
             .await;
         }
+        eventually("the instance refuses to read its part of another gateway's build", SETTLE, async || {
+            grid.session(2).batch("DROP INDEX IF EXISTS divided").await?;
+            await_tight_disk().await;
+            let built = grid.session(2).batch("CREATE INDEX divided ON t (v)").await;
+            ensure!(built.as_ref().is_err_and(|it| it.to_string().contains("or rewrite")), "{built:?}");
+            Ok(())
+        })
+        .await;
         disk.ballast.set_len(0).unwrap();
         grid.finish().await;
     }
