@@ -5,8 +5,8 @@
 //!
 //! A large transaction *stages* writes: it sends them to the leader before the commit. A savepoint cannot undo staged
 //! writes, so the writes after a savepoint are staged only when they alone exceed `transaction_memory`. That makes the
-//! savepoint *irreversible*, and a rollback to it is refused. A savepoint that serves only to retry a statement is given
-//! up earlier if memory is short, because the statement would otherwise fail.
+//! savepoint *irreversible*, and a rollback to it is refused. A savepoint that serves only to retry a statement is
+//! given up earlier if memory is short, because the statement would otherwise fail.
 
 use std::collections::BTreeSet;
 
