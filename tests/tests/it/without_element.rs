@@ -3,6 +3,8 @@
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
+use crate::distribution::await_map;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_need_no_catalog_read_and_copies_are_read_nearby() {
     let options = Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
@@ -62,6 +64,7 @@ async fn the_replicas_filter_the_rows_of_an_update_or_delete() {
         for (change, rows) in [
             ("UPDATE t SET n = 0 WHERE n % 1000 = 0 AND extract(day FROM at) = 2", 3),
             ("DELETE FROM t WHERE n % 1000 = 0 AND id + random() < 2500", 2),
+            ("DELETE FROM t WHERE id IN (SELECT n FROM t WHERE n % 1000 = 0)", 3),
         ] {
             // Each instance also samples the new table once, in the background.
             eventually("only the matching rows travel", SETTLE, async || {
@@ -112,5 +115,51 @@ async fn a_long_scan_is_pushed_down_between_the_rows_of_its_own_transaction() {
         })
         .await;
     }
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scan_is_pushed_down_to_a_set_that_receives_slots() {
+    let options = Options { instances: 3, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() };
+    let grid = Grid::start_with(Options { proxied: true, ..options }).await;
+    let leaders = [grid.leader(1).await, grid.leader(2).await];
+    let gateway = (1..=3).find(|number| !leaders.contains(number)).unwrap();
+    let mut session = grid.session(gateway);
+    let tables = [
+        ("whole_key", ", PRIMARY KEY (id)) DISTRIBUTE BY HASH (id)"),
+        ("key_part", ", PRIMARY KEY (id, part)) DISTRIBUTE BY HASH (part)"),
+        ("no_key", ")"),
+        ("first_home", ") DISTRIBUTE BY HOME (0)"),
+        ("last_home", ") DISTRIBUTE BY HOME (4095)"),
+    ];
+    for (table, rest) in tables {
+        let create = format!("CREATE TABLE {table} (id int, part numeric, at timestamptz, n int, filler text{rest}");
+        let values = "i, i % 100 + 0.5, timestamptz '2020-01-01 20:00Z' + i % 2 * interval '1 day', 0";
+        let insert = format!("INSERT INTO {table} SELECT {values}, repeat('x', 4000) FROM generate_series(1, 1000) i");
+        session.batch(&format!("{create}; {insert}")).await.unwrap();
+    }
+    grid.admin().must("dbDistribute demo -bandwidth 1 -replicaSets 1 -apply -nowait").await;
+    await_map(&grid, "rows are copied", |reply| reply.state == "copying rows").await;
+    grid.admin().must("dbDistribute demo -pause").await;
+    session.batch("SET default_transaction_isolation = 'read committed'").await.unwrap();
+    for (table, _) in tables {
+        // Changed rows are in both sets.
+        session.batch(&format!("UPDATE {table} SET n = n + 1")).await.unwrap();
+        let days = format!("SELECT extract(day FROM at) AS day, sum(n) FROM {table} GROUP BY 1");
+        let query = format!("SELECT string_agg(day || ' ' || sum, ', ' ORDER BY day) FROM ({days}) days");
+        // Statistics are sampled in the background.
+        eventually("only the groups travel", SETTLE, async || {
+            let mut session = grid.session(gateway);
+            session.batch("SET TIME ZONE 'Asia/Tokyo'").await?;
+            let before = grid.network().bytes_sent();
+            assert_eq!(session.value(&query).await?, "2 500, 3 500", "{table}");
+            let bytes = grid.network().bytes_sent() - before;
+            anyhow::ensure!(bytes < 100_000, "{table}: {bytes} bytes");
+            Ok(())
+        })
+        .await;
+    }
+    await_map(&grid, "the move is still paused", |reply| reply.goal > 0).await;
+    grid.admin().must("dbDistribute demo -resume -bandwidth 0 -wait").await;
     grid.finish().await;
 }

@@ -163,6 +163,10 @@ features! {
     ResumedVerification = 5,
     /// Replicas run joins. Older binaries know neither the request nor its plan.
     JoinPushdown = 5,
+    /// A pushdown plan may follow a mask of slots. Older binaries cannot decode such a plan.
+    SlotMasks = 5,
+    /// Every gateway reports the progress of its sessions. Older binaries do not answer.
+    SessionProgress = 5,
     /// Reads that accept a leader's short lease. Older binaries cannot decode such a request.
     ShortLeases = 5,
     /// A change of a row's key leaves a tombstone beside the old key. Older binaries ask the row's leader instead.

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use quorate_sql::error::Error;
 use quorate_sql::pushdown_plan::{self, Runner};
+use quorate_sql::storage::SlotMask;
 use quorate_txn::traits::{JoinedRows, PushdownEngine, PushdownRunner};
 
 static RUNNING_PAGES: AtomicU64 = AtomicU64::new(0);
@@ -51,6 +52,8 @@ pub struct SqlPushdownExecutor;
 /// fails only its statement (XX000).
 struct RunningPlan {
     runner: Option<Runner>,
+    /// The slots whose rows the plan sees. `None` stands for all.
+    mask: Option<SlotMask>,
     /// `None` before the first row, and for a plan that only serves as a predicate.
     page: Option<CountedPage>,
 }
@@ -65,10 +68,8 @@ fn panicked() -> Bytes {
 
 impl PushdownEngine for SqlPushdownExecutor {
     fn begin(&self, plan: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
-        match Runner::new(plan) {
-            Ok(runner) => Ok(Box::new(RunningPlan { runner: Some(runner), page: None })),
-            Err(error) => Err(encode_error(error)),
-        }
+        let (mask, plan) = SlotMask::split(plan).map_err(encode_error)?;
+        Ok(Box::new(RunningPlan { runner: Some(Runner::new(plan).map_err(encode_error)?), mask, page: None }))
     }
 }
 
@@ -97,6 +98,11 @@ impl pushdown_plan::JoinedRows for ElementRows<'_> {
 
 impl PushdownRunner for RunningPlan {
     fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
+        if let Some(mask) = &self.mask
+            && !mask.keeps(key).map_err(encode_error)?
+        {
+            return Ok(false);
+        }
         self.push(|runner| runner.push_row(key, value))
     }
 

@@ -11,9 +11,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use quorate_levels::Feature;
 use quorate_sql::error::Error;
-use quorate_sql::storage::Placement;
 use quorate_sql::storage::changes::STORAGE_IDS;
+use quorate_sql::storage::{Extent, Placement};
 use quorate_txn::coordinator::{Coordinator, Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{SetId, is_system_key};
@@ -240,6 +241,21 @@ impl SessionTransaction {
         self.catalog_snapshot.map.has_moved_rows(set) || self.has_closed()
     }
 
+    fn serves_slot(&self, set: SetId, slot: Slot) -> bool {
+        self.catalog_snapshot.map.owner(slot) == set && !self.is_closed(slot)
+    }
+
+    fn extent_of(&self, key: &[u8]) -> Option<&Extent> {
+        self.own_extents.of_key(key).or_else(|| self.catalog_snapshot.extents().of_key(key))
+    }
+
+    /// A pushdown plan that sees only the rows that a set currently serves, of the table that has `key`. `None` if the
+    /// replicas cannot tell those rows.
+    pub(super) fn with_slot_mask(&self, set: SetId, key: &[u8], plan: &[u8]) -> Option<Bytes> {
+        let extent = self.extent_of(key).filter(|_| self.database.feature_level() >= Feature::SlotMasks.level())?;
+        extent.slot_mask(|slot| self.serves_slot(set, slot))?.prepend_to(plan)
+    }
+
     /// Keeps only the rows that a set currently serves.
     pub(super) fn filter_owned_rows(
         &self,
@@ -248,10 +264,10 @@ impl SessionTransaction {
     ) -> Result<Vec<(Bytes, Bytes)>, Error> {
         let mut served = Vec::with_capacity(rows.len());
         for (key, value) in rows {
-            let extent = self.own_extents.of_key(&key).or_else(|| self.catalog_snapshot.extents().of_key(&key));
+            let extent = self.extent_of(&key);
             let extent = extent.ok_or_else(|| Error::internal("rows are scanned that no table or index has"))?;
             match extent.placement(&key, &value)? {
-                Placement::Slot(slot) if self.catalog_snapshot.map.owner(slot) != set || self.is_closed(slot) => {}
+                Placement::Slot(slot) if !self.serves_slot(set, slot) => {}
                 _ => served.push((key, value)),
             }
         }

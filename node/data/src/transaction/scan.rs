@@ -42,14 +42,18 @@ impl SessionTransaction {
     fn page_request(&self, set: SetId, (start, end): (Bytes, Bytes), scan: &Scan, is_first: bool) -> SetReads {
         let wanted = scan.limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(PAGE_ROWS);
         let filters_slots = self.filters_slots(set, scan.placement);
+        let plan = match &scan.pushdown {
+            Some(plan) if filters_slots => self.with_slot_mask(set, &scan.range.start, plan),
+            plan => plan.clone(),
+        };
         let range = ScanRange {
             start,
             end,
             reverse: scan.reverse,
             rows_max: wanted.clamp(if filters_slots { FILTERED_ROWS_MIN } else { 1 }, PAGE_ROWS),
             bytes_max: PAGE_BYTES,
-            pushdown: scan.pushdown.clone().filter(|_| !filters_slots).map(|code| ScanPushdown {
-                plan: code,
+            pushdown: plan.map(|plan| ScanPushdown {
+                plan,
                 rows_max: if is_first { FIRST_PUSHDOWN_ROWS } else { PUSHDOWN_ROWS },
                 bytes_max: PUSHDOWN_BYTES,
                 joined: scan.joined.as_ref().map(|joined| joined.iter().map(joined_range).collect()),

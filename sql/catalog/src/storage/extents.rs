@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Placement;
 use super::changes::{self, CHUNKS, HISTORY, HISTORY_PLACEMENT, RECORDS};
 use super::system_rows::{
     BUILDS_PLACEMENT, COUNTERS, DEFAULTS, FEED_HEAD, INDEX_BUILDS, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS,
     NOTIFICATIONS_PLACEMENT, REPLICATION_SLOTS, SEQUENCE_BOUNDS, SEQUENCE_EPOCHS,
 };
+use super::{Placement, SlotMask};
 use crate::catalog::{Catalog, Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
@@ -40,6 +40,11 @@ impl Extent {
             Kind::Counters | Kind::Locks | Kind::Changes => false,
             Kind::Fixed(placement) => *placement == Placement::Duplicate,
         }
+    }
+
+    /// The mask that selects its rows in the slots for which `is_kept` is true. Only a table's rows have one.
+    pub fn slot_mask(&self, is_kept: impl Fn(u16) -> bool) -> Option<SlotMask> {
+        if let Kind::Rows(table) = &self.0 { SlotMask::new(table, is_kept) } else { None }
     }
 
     /// The placement of one of its rows or entries, never [`Placement::AllSlots`].
