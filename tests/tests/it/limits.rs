@@ -129,14 +129,17 @@ async fn a_session_keeps_at_most_10000_statements_and_1000_portals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_statement_names_at_most_100000_rows_by_their_keys() {
+async fn one_list_names_any_number_of_keys_and_several_combine_to_at_most_100000() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
-    session.batch("CREATE TABLE t (id bigint PRIMARY KEY); INSERT INTO t VALUES (1), (100000)").await.unwrap();
-    let keys = |count: u32| (1..=count).map(|n| n.to_string()).collect::<Vec<_>>().join(", ");
-    let count = |list: String| format!("SELECT count(*) FROM t WHERE id IN ({list})");
-    assert_eq!(session.number(&count(keys(100_000))).await.unwrap(), 2);
-    assert_eq!(session.refused(&count(keys(100_001))).await, "54000");
+    let table = "CREATE TABLE t (a int, b int, PRIMARY KEY (a, b)); INSERT INTO t VALUES (1, 1), (100001, 1)";
+    session.batch(table).await.unwrap();
+    let list = |count: u32| (1..=count).map(|n| n.to_string()).collect::<Vec<_>>().join(", ");
+    let rows = |a: u32, b: u32| format!("FROM t WHERE a IN ({}) AND b IN ({})", list(a), list(b));
+    assert_eq!(session.number(&format!("SELECT count(*) {}", rows(1000, 100))).await.unwrap(), 1);
+    assert_eq!(session.refused(&format!("SELECT count(*) {}", rows(1001, 100))).await, "54000");
+    session.batch(&format!("DELETE {}", rows(100_001, 1))).await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
     grid.finish().await;
 }
 

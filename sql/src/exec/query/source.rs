@@ -35,7 +35,7 @@ use crate::types::Type;
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
-/// The most keys that a lookup may form by combining the values of its IN lists.
+/// The most keys that a lookup may form by combining the values of its IN lists, unless one of them is as long.
 pub(crate) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
@@ -591,9 +591,10 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
         }
         encoded.sort_unstable();
         encoded.dedup();
-        if prefixes.len().saturating_mul(encoded.len()) > KEYS_MAX {
-            let message = format!("a statement can look up at most {KEYS_MAX} rows by key");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
+        if prefixes.len().saturating_mul(encoded.len()) > KEYS_MAX.max(prefixes.len()).max(encoded.len()) {
+            let message = format!("the lists of a statement can combine to at most {KEYS_MAX} keys");
+            let hint = "Shorten the lists, or join the table with one of them.";
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint));
         }
         prefixes = prefixes
             .iter()
