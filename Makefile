@@ -152,6 +152,10 @@ torture: build
 			--time $(TIME) --out "$$out" $(ARGS); \
 		rm -r "$$out"; \
 	done
+	@out=$$(mktemp -d); \
+	"$(BIN)/quorate-torture" run --workloads bulk --backups --time $(TIME) --out "$$out" \
+		--faults kill,kill-all,power-cut,redistribute+kill,redistribute+power-cut $(ARGS); \
+	rm -r "$$out"
 	$(if $(OLD),"$(BIN)/quorate-torture" run --faults upgrade --old-quorate "$(OLD)" --time $(TIME) $(ARGS))
 
 RUNS ?= 40000

@@ -164,6 +164,14 @@ mod long {
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
+    fn replicas_slots_and_increments_miss_no_bulk_work() {
+        let faults = "kill,kill-all,power-cut,redistribute+kill,redistribute+power-cut";
+        let report = run(&format!("--workloads bulk --backups --time 60s --seed 1 --faults {faults}"), &[], &[0]);
+        assert!(report.starts_with("No anomaly found") && report.contains("increments"), "{report}");
+    }
+
+    #[test]
+    #[ignore = "slow: make test-long runs it"]
     fn weaker_levels_hold_while_rows_and_management_move() {
         for (model, faults) in
             [("read-committed", "redistribute+kill-manager"), ("repeatable-read", "switch-manager+freeze")]

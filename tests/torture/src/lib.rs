@@ -7,6 +7,7 @@
 //! The tool is a black-box test: it knows the binaries, their configuration and the wire protocol, and shares no logic
 //! with the server. Its manual is `docs/operating/torture.md`.
 
+mod backups;
 pub mod check;
 pub mod client;
 pub mod edn;

@@ -15,6 +15,7 @@ use tokio_postgres::Config;
 use tokio_postgres::error::SqlState;
 use tokio_util::sync::CancellationToken;
 
+use crate::backups::Backups;
 use crate::check::Model;
 use crate::client::{Failure, Protocol};
 use crate::grid::operator::Operator;
@@ -66,6 +67,9 @@ pub struct Options {
     /// Where the rows of the workloads' tables lie
     #[arg(long, value_name = "MODE", default_value = "hash", conflicts_with_all = ["gateway", "old_quorate"])]
     placement: Placement,
+    /// Run a continuous backup, restore it at the end, and compare the tables
+    #[arg(long, conflicts_with_all = ["gateway", "old_quorate"])]
+    backups: bool,
     /// A new or empty directory for histories, the report and instance data [default: torture-SEED, numbered if it
     /// exists]
     #[arg(long, value_name = "DIR")]
@@ -202,7 +206,11 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
             }
         }
     }
+    let mut backups = None;
     if let Some(grid) = &grid {
+        if options.backups {
+            backups = Some(Backups::start(grid, &context.directory).await.context("start the continuous backup")?);
+        }
         // Without its tables a grid could not show which commits it has lost.
         grid.write_back().await?;
     }
@@ -242,6 +250,9 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
         results = join4(run_faults, working, watching, moving) => results,
         error = stop_after(options.time, &nemesis) => return error,
     };
+    if let (Ok(()), Some(grid), Some(backups)) = (&whole, &mut grid, &backups) {
+        whole = unless_signalled(backups.check(grid)).await.flatten();
+    }
     if let (Ok(()), Some(grid)) = (&whole, &mut grid) {
         whole = unless_signalled(grid.verify()).await.flatten();
     }
