@@ -27,8 +27,7 @@ const BATCHES_BUFFERED: usize = 4;
 /// to spare. Larger files leave the stores fewer to open and merge.
 const LARGE_LOAD_ROUNDS: u32 = 16;
 const LARGE_LOAD_FACTOR: usize = 4;
-/// While half of the instance's memory is in use, a transaction frees its buffer once that takes the memory limit
-/// divided by this.
+/// A buffer of up to the memory limit divided by this is not staged early, even if memory is short.
 const TIGHT_MEMORY_DIVISOR: usize = 16;
 /// The most keys in one request of [`Transaction::check_inserts`].
 const CHECKED_KEYS_MAX: usize = 4096;
@@ -146,23 +145,30 @@ impl Transaction {
         Ok(())
     }
 
-    /// Whether the buffer, although within `transaction_memory`, may leave its statement too little of `memory_limit`.
+    /// The bytes of the writes that the client cannot roll back.
+    fn freeable_bytes(&self) -> usize {
+        if self.has_only_retry_savepoints() { self.buffered_bytes() } else { self.stageable_bytes() }
+    }
+
+    /// Whether the buffer, although within `transaction_memory`, is about to fail its statement for `memory_limit`.
     /// Without lock sessions, spilling images could lose their mark.
     fn must_free_memory(&self) -> bool {
-        let limit = quorate_budget::limit();
-        let freeable = if self.has_only_retry_savepoints() { self.buffered_bytes() } else { self.stageable_bytes() };
-        freeable > limit / TIGHT_MEMORY_DIVISOR
-            && quorate_budget::in_use() > limit / 2
+        let freeable = self.freeable_bytes();
+        freeable > quorate_budget::limit() / TIGHT_MEMORY_DIVISOR
+            && quorate_budget::admit(freeable).is_err()
             && (self.options.lock_sessions || self.marks.is_empty())
     }
 
-    /// Stages all writes that the client cannot roll back. Waits for them, because they take memory while in flight.
+    /// Stages at least half of the freeable writes. It gives up the retries of statements, and then spills images, only
+    /// as far as that is needed. Waits for the writes, because they take memory while in flight.
     async fn free_memory(&mut self) -> Result<(), TxnError> {
-        if self.has_only_retry_savepoints() {
-            self.make_savepoints_irreversible();
-        }
+        let target = self.freeable_bytes() / 2;
         self.stage(0).await?;
-        if self.stageable_bytes() > quorate_budget::limit() / TIGHT_MEMORY_DIVISOR / 2 {
+        if self.freeable_bytes() > target && self.has_only_retry_savepoints() {
+            self.make_savepoints_irreversible();
+            self.stage(0).await?;
+        }
+        if self.freeable_bytes() > target {
             self.spill_images().await?;
             self.stage(0).await?;
         }

@@ -69,8 +69,9 @@ impl Transaction {
             for part_id in 0..self.parts.len() {
                 if let Err(cause) = self.spill_images_of(position, part_id).await? {
                     let limit = self.shared.config.transaction_memory;
-                    self.marks[position]
-                        .lose(format!("its changes exceed transaction_memory ({limit} bytes), and {cause}"));
+                    self.marks[position].lose(format!(
+                        "its changes exceed transaction_memory ({limit} bytes) or the free memory, and {cause}"
+                    ));
                 }
             }
         }
