@@ -3,7 +3,7 @@
 //! Their size is estimated from a new sample of the rows, so the check needs no statistics, and cannot be misled by
 //! stale ones or by untypical first rows. The sample is taken only if the disk is small beside the table.
 //!
-//! Every uncertainty lowers the estimate: work that may fit is never refused.
+//! Every uncertainty lowers the estimate, since SQL has no way to override a refusal.
 
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ use crate::storage::{BuildSize, Placement, StoredRow, Transaction};
 const GENEROUS: BuildSize = BuildSize { ratio: 16.0, bytes: f64::INFINITY };
 /// At this level, Zstandard compresses about as much as the stores do with new records.
 const COMPRESSION_LEVEL: i32 = -1;
+/// Records are compressed in pieces of at least the size of the stores' blocks.
+const PIECE_BYTES: usize = 4 << 10;
 /// An estimate is lowered by this many standard errors.
 const STANDARD_ERRORS: f64 = 2.0;
 
@@ -47,22 +49,27 @@ pub(crate) async fn require_space(
 
 /// Each block of rows comes with the number of such blocks that it stands for.
 async fn estimate(blocks: Vec<(Vec<StoredRow>, f64)>, access: &Access, derive: Derive<'_>) -> Result<BuildSize, Error> {
-    let (mut row_bytes, mut plain, mut compressed) = (0.0, Total::default(), Total::default());
-    for (rows, weight) in blocks {
-        let mut derived = Vec::new();
+    let (mut row_bytes, mut plain) = (0.0, Total::default());
+    let (mut piece, mut unpacked, mut packed, count) = (Vec::new(), 0, 0, blocks.len());
+    for (done, (rows, weight)) in (1..).zip(blocks) {
+        let start = piece.len();
         for stored in rows {
             row_bytes += weight * (stored.key.len() + stored.value.len()) as f64;
             for record in derive(FoundRow::new(access, stored)?).unwrap_or_default() {
-                derived.extend_from_slice(&record.key);
-                derived.extend_from_slice(&record.value);
+                piece.extend_from_slice(&record.key);
+                piece.extend_from_slice(&record.value);
             }
         }
-        let packed = zstd::bulk::compress(&derived, COMPRESSION_LEVEL).map_or(0, |packed| packed.len());
-        plain.add(derived.len(), weight);
-        compressed.add(packed.min(derived.len()), weight);
+        plain.add(piece.len() - start, weight);
+        if piece.len() >= PIECE_BYTES || done == count {
+            packed += zstd::bulk::compress(&piece, COMPRESSION_LEVEL).map_or(0, |it| it.len().min(piece.len()));
+            unpacked += piece.len();
+            piece.clear();
+        }
         yield_now().await;
     }
-    Ok(BuildSize { ratio: plain.lower_bound() / row_bytes.max(1.0), bytes: compressed.lower_bound() })
+    let bytes = plain.lower_bound() * packed as f64 / unpacked.max(1) as f64;
+    Ok(BuildSize { ratio: plain.lower_bound() / row_bytes.max(1.0), bytes })
 }
 
 /// A sum that is estimated from a weighted sample (Horvitz-Thompson).
