@@ -4,7 +4,8 @@
 //! compaction would copy the retained entries again, and a bulk load makes those as large as half of the stores.
 //!
 //! A flush writes at most one blob file. RocksDB deletes it once a compaction has dropped the last key that refers to
-//! it. Entries are purged in the order of their age, so blob files need no garbage collection of their own.
+//! it. Entries are purged in the order of their age, so blob files get no garbage collection of their own. A group that
+//! does not purge, such as an unloaded one, keeps the files that hold its entries.
 
 use rocksdb::{DB, DBCompressionType, Options};
 

@@ -53,6 +53,9 @@ const LZ4_ACCELERATION: i32 = 24;
 /// RocksDB's default, which LZ4 ignores.
 const DEFAULT_WINDOW_BITS: i32 = -14;
 
+/// Compactions for the sake of blob files start at least this many times their duration apart.
+const BLOB_RECLAIM_SPACING: u32 = 10;
+
 /// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
@@ -116,6 +119,8 @@ pub struct LogStore {
     pub(super) appended_bytes: AtomicU64,
     /// When the log was locked, by which time the previous process had stopped making promises.
     opened_at: tokio::time::Instant,
+    /// The time from which blob files may cause another [`LogStore::reclaim`].
+    blobs_count_from: Mutex<tokio::time::Instant>,
 }
 
 impl LogStore {
@@ -209,6 +214,7 @@ impl LogStore {
             relaxed: Mutex::default(),
             appended_bytes: AtomicU64::new(0),
             opened_at,
+            blobs_count_from: Mutex::new(opened_at),
         }))
     }
 
@@ -261,12 +267,17 @@ impl LogStore {
             .collect();
         let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
         let live_bytes: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
-        let total_bytes = files.iter().map(|file| file.size as u64).sum::<u64>() + blobs::bytes_on_disk(&self.db);
-        // Compact only if that may free at least a quarter. `live_bytes` omits the groups that are not loaded and the
-        // blob files, which overestimates the gain, so also require that some file has tombstones.
+        let table_bytes: u64 = files.iter().map(|file| file.size as u64).sum();
+        // Compact only if that frees at least a quarter. `live_bytes` omits the groups that are not loaded, which
+        // overestimates the gain, so also require that some file has tombstones. The gain in blob files is known only
+        // afterwards, so those justify a compaction only now and then.
+        let began = tokio::time::Instant::now();
+        let blob_bytes = if began >= *self.blobs_count_from.lock() { blobs::bytes_on_disk(&self.db) } else { 0 };
+        let total_bytes = table_bytes + blob_bytes;
         let is_due = live_bytes <= total_bytes - total_bytes / 4 && files.iter().any(|file| file.num_deletions > 0);
         if is_due && has_disk_space(live_bytes) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+            *self.blobs_count_from.lock() = began + began.elapsed() * BLOB_RECLAIM_SPACING;
         }
     }
 
