@@ -85,7 +85,11 @@ impl Coordination {
     }
 
     pub(crate) async fn progress(&self) -> Vec<SessionProgress> {
-        let responses = self.collect_responses(&RegistryRequest::Progress).await.into_iter();
+        let responses: Vec<_> = self.request_all(&RegistryRequest::Progress).collect().await;
+        if self.database.feature_level() >= Feature::SessionProgress.level() {
+            self.warn_if_incomplete(&responses);
+        }
+        let responses = responses.into_iter().flatten();
         responses.flat_map(|it| if let RegistryResponse::Progress(all) = it { all } else { Vec::new() }).collect()
     }
 
