@@ -136,8 +136,12 @@ async fn loads_into_one_empty_table_do_not_wait_for_each_other() {
     let grid = Grid::start_with(Options::slow_elections()).await;
     let [mut first, mut second, mut reader] = [1, 2, 3].map(|number| grid.session(number));
     first.batch(&format!("{TABLE} DISTRIBUTE BY HOME (0)")).await.unwrap();
-    first.batch(&format!("BEGIN; {}", load(1, ROWS))).await.unwrap();
-    second.batch(&load(ROWS + 1, 2 * ROWS)).await.unwrap();
+    first.batch("BEGIN").await.unwrap();
+    for (session, ids) in [(&mut first, 1..=ROWS), (&mut second, ROWS + 1..=2 * ROWS)] {
+        let mut rows = std::pin::pin!(session.client().await.unwrap().copy_in("COPY t FROM STDIN").await.unwrap());
+        rows.send(Bytes::from_iter(ids.flat_map(|id| format!("{id}\t0\t{id:0128}\n").into_bytes()))).await.unwrap();
+        assert_eq!(rows.finish().await.unwrap(), ROWS);
+    }
     assert_eq!(reader.number("SELECT count(*) FROM t").await.unwrap(), ROWS as i64);
     first.batch("UPDATE t SET n = -1 WHERE id <= 10; DELETE FROM t WHERE id = 1; COMMIT").await.unwrap();
     assert_eq!(reader.number("SELECT count(*) FROM t").await.unwrap(), 2 * ROWS as i64 - 1);
@@ -464,5 +468,7 @@ async fn a_large_table_spreads_by_itself_and_its_child_follows() {
     })
     .await;
     assert_eq!(grid.session(2).rows(DIGEST).await.unwrap(), digest);
+    let rows = crate::distribution::rows_per_set(&grid, "t").await;
+    assert!(rows.len() == 3 && rows.iter().all(|count| *count < ROWS / 2), "{rows:?}");
     grid.finish().await;
 }
