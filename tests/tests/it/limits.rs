@@ -140,6 +140,9 @@ async fn one_list_names_any_number_of_keys_and_several_combine_to_at_most_100000
     assert_eq!(session.refused(&format!("SELECT count(*) {}", rows(1001, 100))).await, "54000");
     session.batch(&format!("DELETE {}", rows(100_001, 1))).await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
+    session.batch("CREATE TABLE wide (a text, b int, PRIMARY KEY (a, b))").await.unwrap();
+    let long_keys = format!("SELECT * FROM wide WHERE a = repeat('x', 1000000) AND b IN ({})", list(2000));
+    assert_eq!(session.refused(&long_keys).await, "53200");
     grid.finish().await;
 }
 

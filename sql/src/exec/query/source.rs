@@ -596,6 +596,8 @@ fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec
             let hint = "Shorten the lists, or join the table with one of them.";
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint));
         }
+        let bytes = |parts: &[Vec<u8>]| parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
+        quorate_budget::admit(bytes(&prefixes) * encoded.len() + bytes(&encoded) * prefixes.len())?;
         prefixes = prefixes
             .iter()
             .flat_map(|prefix| encoded.iter().map(move |value| [prefix.as_slice(), value.as_slice()].concat()))
