@@ -97,7 +97,9 @@ type Edge = (Bytes, Option<Error>);
 fn merge(parts: &mut [SetPage], reverse: bool) -> (Vec<(Bytes, Bytes)>, Option<Edge>) {
     let order = |a: &Bytes, b: &Bytes| if reverse { b.cmp(a) } else { a.cmp(b) };
     let ends = parts.iter_mut().filter_map(|part| Some((part.resume.as_ref()?, &mut part.row_error)));
-    let edge = ends.min_by(|a, b| order(a.0, b.0)).map(|(edge, row_error)| (edge.clone(), row_error.take()));
+    // While slots move, two sets store the same key, so a page may end where another has failed.
+    let edge = ends.min_by(|a, b| order(a.0, b.0).then(b.1.is_some().cmp(&a.1.is_some())));
+    let edge = edge.map(|(edge, row_error)| (edge.clone(), row_error.take()));
     // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
     let is_seen = |key: &Bytes| edge.as_ref().is_none_or(|(edge, _)| if reverse { key >= edge } else { key < edge });
     let mut merged = Vec::new();
@@ -171,4 +173,16 @@ impl SetPage {
 /// Converts the position after a row into the position that reads the row again.
 fn at_row(behind: &Bytes, reverse: bool) -> Bytes {
     if reverse { next_key(behind) } else { behind.slice(..behind.len() - 1) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_error_survives_another_page_that_ends_at_the_same_key() {
+        let page = |row_error| SetPage { rows: Vec::new(), resume: Some(next_key(b"k")), row_error };
+        let (_, edge) = merge(&mut [page(None), page(Some(Error::internal("a row has failed"))), page(None)], false);
+        assert!(edge.unwrap().1.is_some());
+    }
 }
