@@ -50,7 +50,9 @@ pub(crate) async fn require_space(
 /// Each block of rows comes with the number of such blocks that it stands for.
 async fn estimate(blocks: Vec<(Vec<StoredRow>, f64)>, access: &Access, derive: Derive<'_>) -> Result<BuildSize, Error> {
     let (mut row_bytes, mut plain) = (0.0, Total::default());
-    let (mut piece, mut unpacked, mut packed, count) = (Vec::new(), 0, 0, blocks.len());
+    // The estimated bytes of all records before the piece, and what those compress to.
+    let (mut unpacked, mut packed) = (0.0, 0.0);
+    let (mut piece, count) = (Vec::new(), blocks.len());
     for (done, (rows, weight)) in (1..).zip(blocks) {
         let start = piece.len();
         for stored in rows {
@@ -62,13 +64,14 @@ async fn estimate(blocks: Vec<(Vec<StoredRow>, f64)>, access: &Access, derive: D
         }
         plain.add(piece.len() - start, weight);
         if piece.len() >= PIECE_BYTES || done == count {
-            packed += zstd::bulk::compress(&piece, COMPRESSION_LEVEL).map_or(0, |it| it.len().min(piece.len()));
-            unpacked += piece.len();
+            let length = zstd::bulk::compress(&piece, COMPRESSION_LEVEL).map_or(0, |it| it.len().min(piece.len()));
+            packed += (plain.sum - unpacked) * length as f64 / piece.len().max(1) as f64;
+            unpacked = plain.sum;
             piece.clear();
         }
         yield_now().await;
     }
-    let bytes = plain.lower_bound() * packed as f64 / unpacked.max(1) as f64;
+    let bytes = plain.lower_bound() * packed / unpacked.max(1.0);
     Ok(BuildSize { ratio: plain.lower_bound() / row_bytes.max(1.0), bytes })
 }
 
