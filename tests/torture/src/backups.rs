@@ -51,6 +51,7 @@ impl Backups {
             operator.run(&format!("dbVerify {RESTORED}")).await?;
             let original = eventually(async || digests(connect(DATABASE).await?).await).await?;
             let restored = eventually(async || digests(connect(RESTORED).await?).await).await?;
+            ensure!(!original.is_empty(), "the database has no tables");
             ensure!(restored == original, "the restored tables are {restored:?} instead of {original:?}");
             Ok(())
         })
