@@ -72,6 +72,7 @@ struct State {
     has_icu_provider: bool,
     stemmers: crate::databases::Stemmers,
     ddl_fault: Option<DdlFault>,
+    page_rows: usize,
 }
 
 impl State {
@@ -133,6 +134,7 @@ impl MemoryDatabase {
             has_icu_provider: false,
             stemmers: crate::databases::Stemmers::default(),
             ddl_fault: None,
+            page_rows: PAGE_ROWS,
         };
         MemoryDatabase::gateway(Arc::new(Mutex::new(state)), catalog)
     }

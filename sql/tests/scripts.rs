@@ -319,15 +319,36 @@ fn scripts(path: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-#[test]
-fn golden_scripts() {
+fn selected_scripts() -> Vec<PathBuf> {
     let mut found = Vec::new();
     scripts(&std::env::var_os("QUORATE_SCRIPT").map_or_else(|| "testscripts".into(), PathBuf::from), &mut found);
     found.sort();
     assert!(!found.is_empty());
-    for path in found {
+    found
+}
+
+#[test]
+fn golden_scripts() {
+    for path in selected_scripts() {
         println!("{}", path.display());
         let mut runner = Runner { database: MemoryDatabase::new(), clients: HashMap::new() };
         goldenscript::run(&mut runner, &path).expect("the script runs");
     }
+}
+
+#[test]
+fn pages_of_three_rows_change_no_answer() {
+    let mut differences = Vec::new();
+    for path in selected_scripts() {
+        let script = std::fs::read_to_string(&path).unwrap();
+        let mut runner = Runner { database: MemoryDatabase::new(), clients: HashMap::new() };
+        runner.database.set_page_rows(3);
+        let output = goldenscript::generate(&mut runner, &script).unwrap();
+        let (wanted, found) = (Vec::from_iter(script.split("\n\n")), Vec::from_iter(output.split("\n\n")));
+        assert_eq!(found.len(), wanted.len(), "{}", path.display());
+        // The counts of reads do depend on the pages.
+        let differing = wanted.iter().zip(&found).filter(|(a, b)| a != b && !a.contains("Storage Reads:"));
+        differences.extend(differing.map(|(wanted, found)| format!("{}:\n{wanted}\n\n{found}", path.display())));
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n=====\n"));
 }

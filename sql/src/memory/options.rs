@@ -14,6 +14,15 @@ impl MemoryDatabase {
         self.state.lock().replica_sets = sets;
     }
 
+    /// Sets the most rows in a page of a scan.
+    ///
+    /// # Panics
+    /// If `rows` is 0.
+    pub fn set_page_rows(&self, rows: usize) {
+        assert!(rows > 0, "a scan must advance");
+        self.state.lock().page_rows = rows;
+    }
+
     /// Sets the default collation, before the first table is created.
     pub fn set_default_collation(&self, name: &str) {
         self.state.lock().collation = Some(name.into());

@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use super::{PAGE_ROWS, Versions, version_at};
+use super::{Versions, version_at};
 use crate::pushdown_plan::JoinedRows;
 use crate::storage::{JoinedRange, Scan, ScanCursor};
 
@@ -33,9 +33,10 @@ pub(super) fn first_rows<'w>(
     range: Range<Bytes>,
     snapshot: u64,
     reverse: bool,
+    page_rows: usize,
 ) -> Vec<(Bytes, Bytes)> {
     let own: Vec<_> = own.filter(|(key, _)| range.contains(*key)).collect();
-    let count = PAGE_ROWS + 1 + own.iter().filter(|(_, value)| value.is_none()).count();
+    let count = page_rows + 1 + own.iter().filter(|(_, value)| value.is_none()).count();
     let visible =
         stored.range(range).filter_map(|(key, versions)| Some((key.clone(), version_at(versions, snapshot)?)));
     let mut rows: BTreeMap<Bytes, Bytes> =
@@ -46,8 +47,8 @@ pub(super) fn first_rows<'w>(
             None => rows.remove(key),
         };
     }
-    let skipped = if reverse { rows.len().saturating_sub(PAGE_ROWS + 1) } else { 0 };
-    rows.into_iter().skip(skipped).take(PAGE_ROWS + 1).collect()
+    let skipped = if reverse { rows.len().saturating_sub(page_rows + 1) } else { 0 };
+    rows.into_iter().skip(skipped).take(page_rows + 1).collect()
 }
 
 /// The rows that a join can look up in one replica set.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, pages};
+use super::{MemoryTransaction, SETS, Savepoint, State, pages};
 use crate::error::Error;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
@@ -192,17 +192,17 @@ impl Transaction for MemoryTransaction {
             wrote |= own.clone().next().is_some();
             let Some(range) = pages::remaining(scan, set, from.as_ref()) else { continue };
             let own = own.map(|((_, key), value)| (key, value));
-            let first = pages::first_rows(&state.sets[set], own, range, snapshot, scan.reverse);
+            let first = pages::first_rows(&state.sets[set], own, range, snapshot, scan.reverse, state.page_rows);
             rows.extend(first.into_iter().map(|(key, value)| (set, key, value)));
         }
         if scan.ordered || scan.reverse {
             rows.sort_by(|(_, a, _), (_, b, _)| if scan.reverse { b.cmp(a) } else { a.cmp(b) });
         }
-        let next = (rows.len() > PAGE_ROWS).then(|| {
-            let (set, key, _) = &rows[PAGE_ROWS - 1];
+        let next = (rows.len() > state.page_rows).then(|| {
+            let (set, key, _) = &rows[state.page_rows - 1];
             ScanCursor([&[*set as u8][..], key].concat().into())
         });
-        rows.truncate(PAGE_ROWS);
+        rows.truncate(state.page_rows);
         self.reads.rows += rows.len() as u64;
         self.reads.round_trips += 1;
         if let (Some(plan), Some(joined)) = (&scan.pushdown, &scan.joined) {
