@@ -4,6 +4,9 @@
 //! in one batch, which includes the new log position. If a command must read earlier changes from the store, the batch
 //! is written early, with the position of the last complete command.
 //!
+//! Only large replaced versions may reach `history` ahead of their batch, since a short command can delete gigabytes.
+//! Readers look there only for versions older than the one in `rows`, and a replay writes the same entries again.
+//!
 //! Any error is a [`FatalError`]: the replica can no longer be trusted, and must not apply or serve anything.
 
 mod epoch_rollback;
@@ -137,6 +140,10 @@ pub(crate) struct Applier<'a> {
     old_version: Vec<u8>,
     checks_replaced: bool,
 }
+
+/// Once a batch has `HISTORY_AHEAD_BATCH_BYTES`, replaced versions of `HISTORY_AHEAD_VERSION_BYTES` are written alone.
+const HISTORY_AHEAD_BATCH_BYTES: usize = if cfg!(test) { 128 } else { 4 << 20 };
+const HISTORY_AHEAD_VERSION_BYTES: usize = if cfg!(test) { 1 } else { 1 << 10 };
 
 /// Called after each batch is written, with the new state and the batch's effects.
 pub(crate) type Publish<'a> = &'a mut dyn FnMut(&ReplicatedState, Vec<Effect>);
@@ -627,12 +634,21 @@ impl<'a> Applier<'a> {
         if !before.deleted && self.replicated.ledger.last_marked() > 0 {
             self.replicated.superseded_bytes += (key.len() + old.len()) as u64;
         }
-        self.batch.put_with(
+        let mut ahead = self.goes_ahead(old).then(Batch::default);
+        ahead.as_mut().unwrap_or(&mut self.batch).put_with(
             Family::History,
             |out| record::put_history_key(out, key, before.prepare),
             |out| record::put_history_value(out, head.commit, old),
         );
+        if let Some(ahead) = ahead {
+            self.store.write(ahead)?;
+        }
         Ok(true)
+    }
+
+    /// Whether [`Applier::supersede`] would write this version to the store at once.
+    fn goes_ahead(&self, old: &[u8]) -> bool {
+        old.len() >= HISTORY_AHEAD_VERSION_BYTES && self.batch.size() >= HISTORY_AHEAD_BATCH_BYTES
     }
 
     /// Overwrites the key's newest version, without saving the previous one.

@@ -331,6 +331,33 @@ async fn ctes_transition_tables_and_deferred_triggers_take_more_rows_than_fit_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_replica_applies_the_deletion_of_more_bytes_than_fit_in_memory() {
+    let config = "memory_limit = '128MiB'".to_owned();
+    let mut grid =
+        Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;
+    let addresses = crate::probes::listen(&mut grid).await;
+    let mut session = grid.session(1);
+    let table = "CREATE TABLE t (id int PRIMARY KEY, v text);
+        INSERT INTO t SELECT i, repeat(md5(i::text), 4000) FROM generate_series(1, 1000) i";
+    session.batch(table).await.unwrap();
+    let epoch = session.number("CALL epoch_create()").await.unwrap();
+    let mut peak = 0;
+    let watch = async {
+        loop {
+            peak = peak.max(crate::probes::metric(&addresses, "quorate_memory_bytes").await.unwrap()[0]);
+        }
+    };
+    tokio::select! {
+        deleted = session.batch("DELETE FROM t") => deleted.unwrap(),
+        () = watch => {}
+    }
+    assert!(peak < 96 << 20, "{} MiB", peak >> 20);
+    let earlier = format!("SELECT sum(length(v)) FROM t AS OF SYSTEM TIME {epoch}");
+    assert_eq!(session.number(&earlier).await.unwrap(), 128_000_000);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_take_more_wide_rows_than_fit_in_memory() {
     let config = "memory_limit = '128MiB'".to_owned();
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await;

@@ -241,19 +241,24 @@ impl Applier<'_> {
     fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), FatalError> {
         let keys: Vec<&[u8]> = versions.iter().map(|version| &version.key[..]).collect();
         let (store, mut are_new, mut failed) = (self.store, vec![true; keys.len()], None);
-        store.kv().get_many(Family::Rows, &keys, &mut |index, old| match self.supersede(
-            keys[index],
-            old,
-            versions[index].head,
-        ) {
-            Ok(is_new) => are_new[index] = is_new,
-            Err(fatal) => failed = Some(fatal),
+        // The store must not be written during its callback.
+        let mut postponed = Vec::new();
+        store.kv().get_many(Family::Rows, &keys, &mut |index, old| {
+            if self.goes_ahead(old) {
+                are_new[index] = false;
+                return postponed.push(&versions[index]);
+            }
+            match self.supersede(keys[index], old, versions[index].head) {
+                Ok(is_new) => are_new[index] = is_new,
+                Err(fatal) => failed = Some(fatal),
+            }
         })?;
         self.rows.reserve(keys.len());
         for (version, _) in versions.iter().zip(are_new).filter(|(_, is_new)| *is_new) {
             self.put_version(&version.key, version.value, version.head);
         }
-        failed.map_or(Ok(()), Err)
+        failed.map_or(Ok(()), Err)?;
+        postponed.into_iter().try_for_each(|version| self.install(&version.key, version.value, version.head))
     }
 
     /// Visits the next `limit` staged writes in the entry's range, installs or drops those of `txn`, and advances the

@@ -112,7 +112,7 @@ impl Batch {
     }
 
     /// Bytes of keys and values.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.bytes.len()
     }
 
