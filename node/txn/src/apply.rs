@@ -4,8 +4,9 @@
 //! in one batch, which includes the new log position. If a command must read earlier changes from the store, the batch
 //! is written early, with the position of the last complete command.
 //!
-//! Only large replaced versions may reach `history` ahead of their batch, since a short command can delete gigabytes.
-//! Readers look there only for versions older than the one in `rows`, and a replay writes the same entries again.
+//! A short command can delete gigabytes, so large replaced versions may reach `history` ahead of their batch. Such an
+//! entry is always a copy of the version in `rows`. It is harmless even if the command is lost: readers look only for
+//! older versions there, and the next write of the key overwrites it.
 //!
 //! Any error is a [`FatalError`]: the replica can no longer be trusted, and must not apply or serve anything.
 
@@ -634,7 +635,7 @@ impl<'a> Applier<'a> {
         if !before.deleted && self.replicated.ledger.last_marked() > 0 {
             self.replicated.superseded_bytes += (key.len() + old.len()) as u64;
         }
-        let mut ahead = self.goes_ahead(old).then(Batch::default);
+        let mut ahead = self.goes_ahead(key, old).then(Batch::default);
         ahead.as_mut().unwrap_or(&mut self.batch).put_with(
             Family::History,
             |out| record::put_history_key(out, key, before.prepare),
@@ -647,8 +648,10 @@ impl<'a> Applier<'a> {
     }
 
     /// Whether [`Applier::supersede`] would write this version to the store at once.
-    fn goes_ahead(&self, old: &[u8]) -> bool {
-        old.len() >= HISTORY_AHEAD_VERSION_BYTES && self.batch.size() >= HISTORY_AHEAD_BATCH_BYTES
+    fn goes_ahead(&self, key: &[u8], old: &[u8]) -> bool {
+        old.len() >= HISTORY_AHEAD_VERSION_BYTES
+            && self.batch.size() >= HISTORY_AHEAD_BATCH_BYTES
+            && !self.rows.contains_key(key)
     }
 
     /// Overwrites the key's newest version, without saving the previous one.

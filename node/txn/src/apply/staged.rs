@@ -244,7 +244,7 @@ impl Applier<'_> {
         // The store must not be written during its callback.
         let mut postponed = Vec::new();
         store.kv().get_many(Family::Rows, &keys, &mut |index, old| {
-            if self.goes_ahead(old) {
+            if self.goes_ahead(keys[index], old) {
                 are_new[index] = false;
                 return postponed.push(&versions[index]);
             }

@@ -6,8 +6,8 @@
 //! the commit timestamp alone decides (rule 17, global read snapshots).
 //!
 //! `rows` has every key with a readable version. A scan therefore walks only `rows`, and looks into `history` for keys
-//! whose newest version is too new. The two need no common RocksDB snapshot: a version moves to `history` in the batch
-//! that writes the next one, so a reader that has seen the newer version also finds the older. The
+//! whose newest version is too new. The two need no common RocksDB snapshot: a version reaches `history` in or before
+//! the batch that writes the next one, so a reader that has seen the newer version also finds the older. The
 //! [backlog](super::backlog) is overlaid on `rows`.
 
 use std::ops::ControlFlow;

@@ -7,6 +7,7 @@ use crate::protocol::stamped::{stamp, unstamped_key};
 use crate::protocol::{ChangePage, Hold, Outcome};
 use crate::store::kv::{Batch, Family, KeyRange};
 use crate::store::record::{LoggedWrite, PrepareRecord};
+use crate::store::versions::{ReadAt, RowAt};
 use crate::store::{OpenedStore, ReplicatedState, Store};
 
 fn logged(at: u64, command: Command) -> Bytes {
@@ -232,6 +233,27 @@ fn a_stamped_row_may_arrive_by_a_move_before_its_transaction_is_resolved() {
     let entries = [AppliedEntry { index: 1, term: 1, commands }];
     Applier::new(&store, &mut replicated, &InjectedFaults::default()).run(&entries, state(1), &mut |_, _| {}).unwrap();
     assert_eq!(store.newest(&key).unwrap().value, Some(b("record")));
+}
+
+#[test]
+fn a_batch_that_is_lost_leaves_no_version_of_its_own_in_the_history() {
+    let commit = |at: u64, value: &str| {
+        let writes = vec![write("filler", Some(&"x".repeat(1000))), write("k", Some(value))];
+        logged(at, Command::Commit { txn: id(at), writes, replaced: None })
+    };
+    let OpenedStore { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
+    let apply = |replicated: &mut ReplicatedState, index, commands| {
+        let entries = [AppliedEntry { index, term: 1, commands }];
+        Applier::new(&store, replicated, &InjectedFaults::default()).run(&entries, state(index), &mut |_, _| {})
+    };
+    apply(&mut replicated, 1, vec![commit(10, "first")]).unwrap();
+    // The malformed command keeps the batch from being written.
+    apply(&mut replicated.clone(), 2, vec![commit(20, "lost"), commit(30, "lost too"), b("malformed")]).unwrap_err();
+    apply(&mut replicated, 2, vec![commit(50, "next")]).unwrap();
+    for snapshot in [15, 25, 45].map(Timestamp) {
+        let row = store.row_at(ReadAt { snapshot, own_txn: None, is_global: false }, b"k").unwrap();
+        assert_eq!(row, RowAt::Value(b("first")), "at {snapshot}");
+    }
 }
 
 #[test]
