@@ -142,8 +142,9 @@ pub(crate) struct Applier<'a> {
     checks_replaced: bool,
 }
 
-/// Once a batch has `HISTORY_AHEAD_BATCH_BYTES`, replaced versions of `HISTORY_AHEAD_VERSION_BYTES` are written alone.
+/// Once a batch has this size, large replaced versions are written to `history` ahead of it.
 const HISTORY_AHEAD_BATCH_BYTES: usize = if cfg!(test) { 128 } else { 4 << 20 };
+/// Smaller versions stay in the batch, because a write of their own would cost more than they do.
 const HISTORY_AHEAD_VERSION_BYTES: usize = if cfg!(test) { 1 } else { 1 << 10 };
 
 /// Called after each batch is written, with the new state and the batch's effects.

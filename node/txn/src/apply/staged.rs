@@ -241,7 +241,7 @@ impl Applier<'_> {
     fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), FatalError> {
         let keys: Vec<&[u8]> = versions.iter().map(|version| &version.key[..]).collect();
         let (store, mut are_new, mut failed) = (self.store, vec![true; keys.len()], None);
-        // The store must not be written during its callback.
+        // A version that goes ahead is postponed, because the store must not be written during its own callback.
         let mut postponed = Vec::new();
         store.kv().get_many(Family::Rows, &keys, &mut |index, old| {
             if self.goes_ahead(keys[index], old) {
