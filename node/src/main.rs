@@ -1,6 +1,7 @@
 //! `quorate`: starts an instance, a supervisor, a demo or the SQL prompt; creates certificates; checks configurations.
 
 mod cpp_allocator;
+mod cpp_checksum;
 mod opaque_allocator;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
