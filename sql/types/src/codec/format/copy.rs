@@ -331,7 +331,7 @@ impl CopyReader {
         } else {
             loop {
                 let rest = &input[at..];
-                let Some(offset) = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r' | b'\\')) else {
+                let Some(offset) = memchr::memchr3(b'\n', b'\r', b'\\', rest) else {
                     at = input.len();
                     break None;
                 };
@@ -420,19 +420,14 @@ fn split_text(
     let mut rest = line;
     loop {
         // The end of the field in the raw line: a delimiter that no backslash precedes.
-        let mut end = 0;
-        let mut escaped = false;
-        while let Some(byte) = rest.get(end) {
-            if *byte == options.delimiter {
-                break;
+        let (mut from, mut escaped) = (0, false);
+        let end = loop {
+            let found = rest.get(from..).and_then(|tail| memchr::memchr2(options.delimiter, b'\\', tail));
+            match found.map(|offset| from + offset) {
+                Some(at) if rest[at] == b'\\' => (from, escaped) = (at + 2, true),
+                end => break end.unwrap_or(rest.len()),
             }
-            if *byte == b'\\' {
-                escaped = true;
-                end += 1;
-            }
-            end += 1;
-        }
-        let end = end.min(rest.len());
+        };
         let raw = &rest[..end];
         let start = out.len();
         defaults.extend(options.is_default(raw).then_some(fields.len()));
