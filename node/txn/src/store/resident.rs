@@ -37,6 +37,10 @@ const UPDATED_KEYS_MAX: usize = 1024;
 /// A lookup of more keys than this gives those from its first miss on to the store, which may walk them.
 const SEPARATE_LOOKUPS_MAX: usize = 16;
 
+/// The most loads that the scans of one cursor cause. A join that reads each row of a large table once hits the extents
+/// that it has just loaded. Those hits would pay for further loads, until it had displaced all other rows.
+pub(super) const CURSOR_LOADS_MAX: usize = 16;
+
 /// A load takes about as long as eight lookups in the store, so reads must earn it. A miss earns one credit. Once the
 /// pool is full, random reads of a large table therefore lose only 3% to useless loads, and hits pay for further loads
 /// with a quarter of the time that they save.
@@ -122,10 +126,11 @@ impl ResidentRows {
     }
 
     /// [`Kv::scan`] in [`Family::Rows`]. From the first key on that is not resident, the scan continues in `stored`.
+    /// A load is subtracted from `loads_left`.
     pub(super) fn scan(
         &self,
         kv: &dyn Kv,
-        stored: &mut dyn Cursor,
+        (stored, loads_left): (&mut dyn Cursor, &mut usize),
         range: KeyRange<'_>,
         visit: Visitor<'_>,
     ) -> Result<(), StoreError> {
@@ -133,7 +138,7 @@ impl ResidentRows {
             return stored.scan(range, visit);
         };
         // One load at most, or a single scan of a large table would displace everything else.
-        let (mut previous, mut may_load) = (None::<Arc<Extent>>, true);
+        let (mut previous, mut may_load) = (None::<Arc<Extent>>, *loads_left > 0);
         loop {
             let rest = match &previous {
                 None => start..end,
@@ -147,6 +152,7 @@ impl ResidentRows {
             let extent = self.map.read().find(boundary, reverse).and_then(|resident| resident.read().cloned());
             let Some(extent) = extent else {
                 if std::mem::take(&mut may_load) && self.load_if_earned(kv, rest.start, boundary, reverse) {
+                    *loads_left -= 1;
                     continue;
                 }
                 return stored.scan(KeyRange { start: Some(rest.start), end: Some(rest.end), reverse }, visit);

@@ -25,7 +25,7 @@ use super::kv::{
 };
 use super::loads::{OpenLoads, committed_key};
 use super::record::{self, VersionHead};
-use super::resident::{ResidentPool, ResidentRows};
+use super::resident::{CURSOR_LOADS_MAX, ResidentPool, ResidentRows};
 use crate::protocol::TxnId;
 
 /// Beyond this many loads, the cache of their timestamps is cleared.
@@ -119,18 +119,6 @@ impl ResolvingKv {
         });
         Ok(head)
     }
-
-    /// Scans `rows`, with `stored` for the part that is not resident.
-    fn scan_resolved(
-        &self,
-        stored: &mut dyn Cursor,
-        range: KeyRange<'_>,
-        visit: Visitor<'_>,
-    ) -> Result<(), StoreError> {
-        let mut resolver = Resolver::default();
-        let mut visit = |key: &[u8], version: &[u8]| visit(key, resolver.resolve(version, |txn| self.head_of(txn))?);
-        self.resident.scan(&*self.kv, stored, range, &mut visit)
-    }
 }
 
 /// A cursor over the stored rows that is opened by its first scan, since resident rows often make it unnecessary.
@@ -142,11 +130,27 @@ impl Cursor for LazyCursor<'_> {
     }
 }
 
-struct ResolvingCursor<'a>(&'a ResolvingKv, LazyCursor<'a>);
+/// Scans `rows`, with `stored` for the parts that are not resident.
+struct ResolvingCursor<'a, C> {
+    kv: &'a ResolvingKv,
+    stored: C,
+    resolver: Resolver,
+    loads_left: usize,
+}
 
-impl Cursor for ResolvingCursor<'_> {
+impl<'a, C> ResolvingCursor<'a, C> {
+    fn new(kv: &'a ResolvingKv, stored: C) -> Self {
+        ResolvingCursor { kv, stored, resolver: Resolver::default(), loads_left: CURSOR_LOADS_MAX }
+    }
+}
+
+impl<C: Cursor> Cursor for ResolvingCursor<'_, C> {
     fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        self.0.scan_resolved(&mut self.1, range, visit)
+        let ResolvingCursor { kv, stored, resolver, loads_left } = self;
+        // Only a commit is final: an open load may have committed since the previous scan.
+        resolver.last.take_if(|(_, is_committed, _)| !*is_committed);
+        let mut visit = |key: &[u8], version: &[u8]| visit(key, resolver.resolve(version, |txn| kv.head_of(txn))?);
+        kv.resident.scan(&*kv.kv, (stored, loads_left), range, &mut visit)
     }
 }
 
@@ -178,14 +182,14 @@ impl Kv for ResolvingKv {
 
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
         match family {
-            Family::Rows => self.scan_resolved(&mut SeparateScans(&*self.kv, family), range, visit),
+            Family::Rows => ResolvingCursor::new(self, SeparateScans(&*self.kv, family)).scan(range, visit),
             _ => self.kv.scan(family, range, visit),
         }
     }
 
     fn cursor(&self, family: Family) -> Box<dyn Cursor + '_> {
         match family {
-            Family::Rows => Box::new(ResolvingCursor(self, LazyCursor(&*self.kv, None))),
+            Family::Rows => Box::new(ResolvingCursor::new(self, LazyCursor(&*self.kv, None))),
             _ => self.kv.cursor(family),
         }
     }

@@ -8,6 +8,7 @@ use crate::protocol::TxnId;
 use crate::rng::Rng;
 use crate::store::kv::{BriefVisitor, Completion, EntryVisitor, FileRows, MemoryDisk, MemoryKv, SeparateScans};
 use crate::store::record::VersionHead;
+use crate::store::resolving::ResolvingKv;
 
 type Hook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
@@ -134,7 +135,7 @@ impl Fixture {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        self.rows.scan(&*self.kv, &mut SeparateScans(&*self.kv, Family::Rows), range, visit)
+        self.rows.scan(&*self.kv, (&mut SeparateScans(&*self.kv, Family::Rows), &mut 1), range, visit)
     }
 
     /// The reads and loads that `work` sends to the store.
@@ -260,6 +261,27 @@ fn random_reads_of_a_large_table_load_rarely_and_leave_a_hot_table_resident() {
         hot_misses += if round >= 3000 { misses } else { 0 };
     }
     assert!(hot_misses < 30, "{hot_misses} misses");
+}
+
+#[test]
+fn the_lookups_of_a_large_join_leave_a_hot_table_resident() {
+    let (store, row) = (Fixture::new(&pool(0)), version(Some(&[7; 100])));
+    store.put(TABLE, 0..50_000, &row);
+    store.put(TABLE + 1, 0..100, &row);
+    let kv = ResolvingKv::new(store.kv.clone(), &pool(256 << 10), "store".into());
+    let read_hot = || (0..100).for_each(|it| assert!(kv.get(Family::Rows, &key(TABLE + 1, it), &mut |_| {}).unwrap()));
+    read_hot();
+    read_hot();
+    let mut cursor = kv.cursor(Family::Rows);
+    let (_, loads) = store.count(|| {
+        for number in 0..50_000 {
+            let (start, end) = (key(TABLE, number), key(TABLE, number + 1));
+            let range = KeyRange { start: Some(&start), end: Some(&end), reverse: false };
+            assert_eq!(collect(usize::MAX, |visit| cursor.scan(range, visit)), [(start.clone(), row.clone())]);
+        }
+    });
+    assert!(loads <= 16, "{loads} loads");
+    assert_eq!(store.count(read_hot), (0, 0));
 }
 
 #[test]
