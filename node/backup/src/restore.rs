@@ -81,8 +81,10 @@ impl Share {
     pub async fn load(&self, repository: &Repository, destination: &dyn Destination) -> Result<(), Error> {
         let reads = Vec::from_iter(self.chunks.iter().map(|chunk| repository.chunk(chunk)));
         let chunks: Vec<Vec<Record>> = futures::stream::iter(reads).buffered(READS_MAX).try_collect().await?;
-        let records = (self.first..).zip(chunks.into_iter().flatten());
-        destination.load(records.filter(|(_, record)| is_within(&self.extents, record)).collect()).await
+        let mut records = Vec::with_capacity(chunks.iter().map(Vec::len).sum());
+        let numbered = (self.first..).zip(chunks.into_iter().flatten());
+        records.extend(numbered.filter(|(_, record)| is_within(&self.extents, record)));
+        destination.load(records).await
     }
 }
 

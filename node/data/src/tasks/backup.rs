@@ -371,31 +371,34 @@ impl<'a> RestoreDestination<'a> {
         Ok((txn, position))
     }
 
-    /// Loads rows of the full backup in sorted batches. Returns the numbers of the records that are done.
-    async fn load_sorted(&self, set: SetId, records: &[&NumberedRecord]) -> Result<BTreeSet<u64>, TxnError> {
-        let is_new = |(number, record): &&NumberedRecord| *number < self.full_records && !is_system_key(&record.key);
-        let (mut rows, mut done) = (Vec::from_iter(records.iter().copied().filter(is_new)), Vec::new());
+    /// Loads rows of the full backup in sorted batches. Returns for each record whether it is done.
+    async fn load_sorted(&self, set: SetId, records: &[&NumberedRecord]) -> Result<Vec<bool>, TxnError> {
+        let (number, record) = (|row: &usize| records[*row].0, |row: &usize| &records[*row].1);
+        let (mut rows, mut done) = (Vec::from_iter(0..records.len()), vec![false; records.len()]);
+        rows.retain(|row| number(row) < self.full_records && !is_system_key(&record(row).key));
         if rows.len() < SORTED_ROWS.start || self.inner.feature_level() < Feature::Descriptors.level() {
-            return Ok(BTreeSet::new());
+            return Ok(done);
         }
         let (txn, position) = self.guard(set).await?;
         // The set may have applied, and since forgotten, the deletion of a row below its position.
-        rows.retain(|(number, _)| *number >= position);
-        rows.sort_by(|(_, a), (_, b)| a.key.cmp(&b.key));
-        rows.dedup_by(|(_, later), (_, earlier)| later.key == earlier.key);
+        rows.retain(|row| number(row) >= position);
+        if !rows.is_sorted_by(|a, b| record(a).key < record(b).key) {
+            rows.sort_by_key(|row| &record(row).key);
+            rows.dedup_by_key(|row| &record(row).key);
+        }
         for rows in rows.chunks(if self.sends_files() { usize::MAX } else { SORTED_ROWS.end }) {
-            let write =
-                |(_, it): &&NumberedRecord| Write { key: it.key.clone(), value: it.value.clone(), insert: true };
-            let (guard, writes) = ((restored_key(), progress_row(position)), rows.iter().map(write).collect());
+            let write = |it: &Record| Write { key: it.key.clone(), value: it.value.clone(), insert: true };
+            let (guard, writes) =
+                ((restored_key(), progress_row(position)), rows.iter().map(record).map(write).collect());
             let left_out = match txn.backfill(guard, [(set, writes)]).await {
                 Ok(left_out) => BTreeSet::from_iter(left_out.into_iter().map(|write| write.key)),
                 // The transactions that follow find out whether another restore has overtaken this one.
                 Err(TxnError::Retry { .. }) => break,
                 Err(error) => return Err(error),
             };
-            done.extend(rows.iter().filter(|(_, it)| !left_out.contains(&it.key)).map(|(number, _)| *number));
+            rows.iter().for_each(|row| done[*row] = !left_out.contains(&record(row).key));
         }
-        Ok(done.into_iter().collect())
+        Ok(done)
     }
 
     /// Writes rows of the full backup that the set's position has not passed. The commit validates that position.
@@ -408,17 +411,15 @@ impl<'a> RestoreDestination<'a> {
         txn.commit().await.map(drop)
     }
 
-    /// With an `end`, also moves the set's position there.
-    async fn write_to(&self, set: SetId, records: &[NumberedRecord], end: Option<u64>) -> Result<(), TxnError> {
-        let (map, mut batch, mut bytes) = (&self.inner.first_map, Vec::new(), 0);
-        let own = Vec::from_iter(records.iter().filter(|(_, it)| it.slot.is_none_or(|slot| map.owner(slot) == set)));
-        let done = self.load_sorted(set, &own).await?;
+    /// Writes a set's own records. With an `end`, also moves its position there.
+    async fn write_to(&self, set: SetId, own: Vec<&NumberedRecord>, end: Option<u64>) -> Result<(), TxnError> {
+        let (done, mut batch, mut bytes) = (self.load_sorted(set, &own).await?, Vec::new(), 0);
         let write = async |batch: Vec<&NumberedRecord>, next: Option<u64>| match next {
             Some(next) => self.advance(&[set], &Vec::from_iter(batch.iter().map(|(_, record)| record)), next).await,
             None if batch.is_empty() => Ok(()),
             None => self.write_ahead(set, &batch).await,
         };
-        for numbered in own.into_iter().filter(|(number, _)| !done.contains(number)) {
+        for (numbered, _) in own.into_iter().zip(done).filter(|(_, is_done)| !is_done) {
             if bytes >= BATCH_BYTES {
                 write(std::mem::take(&mut batch), end.and(Some(numbered.0))).await?;
                 bytes = 0;
@@ -432,11 +433,16 @@ impl<'a> RestoreDestination<'a> {
     async fn write_to_all(&self, records: &[NumberedRecord], end: Option<u64>) -> Result<(), Error> {
         let map = &self.inner.first_map;
         let slots = map.slots().count();
-        if records.iter().any(|(_, record)| record.slot.is_some_and(|slot| usize::from(slot) >= slots)) {
-            return Err(Error::Damaged("the slot of a row".to_owned()));
+        let mut by_set = BTreeMap::from_iter(map.complete_sets().map(|set| (set, Vec::new())));
+        for numbered in records {
+            match numbered.1.slot {
+                None => by_set.values_mut().for_each(|own| own.push(numbered)),
+                Some(slot) if usize::from(slot) < slots => by_set.entry(map.owner(slot)).or_default().push(numbered),
+                Some(_) => return Err(Error::Damaged("the slot of a row".to_owned())),
+            }
         }
         map.complete_sets().try_for_each(|set| require_disk_space(set, &self.inner.router)).map_err(failed)?;
-        let written = try_join_all(map.complete_sets().map(|set| self.write_to(set, records, end))).await;
+        let written = try_join_all(by_set.into_iter().map(|(set, own)| self.write_to(set, own, end))).await;
         written.map(drop).map_err(|error| self.inner.backup_error(error))
     }
 }
