@@ -1,9 +1,9 @@
 //! Both ends of the request with which the active manager has an instance load a share of a restore.
 //!
 //! The instances that lead the database's replica sets take part, with their own credentials and key files. A failure
-//! is no error of the job: the manager then loads that share itself, and asks the instance no more during this attempt.
+//! is no error of the job: the manager then loads that share itself, and asks the instance again after a pause.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use quorate_management::model::backup::BackupLocation;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{Class, Identity, Service};
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backups::open;
@@ -27,6 +28,29 @@ pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 9;
 
 /// The time for one share. One that is loaded late does no harm, since the restore's position guards its writes.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// An instance that has failed gets no share for this long. The pause grows with each further failure in a row, because
+/// an instance may be unable to read the location at all.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const PAUSE_GROWTH: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_hours(1);
+
+/// The instances whose last share has failed, each with the time of that failure and its pause.
+#[derive(Default)]
+struct Failures(BTreeMap<u32, (Instant, Duration)>);
+
+impl Failures {
+    fn record(&mut self, instance: u32, has_failed: bool, now: Instant) {
+        let last = self.0.remove(&instance);
+        if has_failed {
+            let pause = last.map_or(FIRST_PAUSE, |(_, pause)| PAUSE_MAX.min(pause * PAUSE_GROWTH));
+            self.0.insert(instance, (now, pause));
+        }
+    }
+
+    fn is_paused(&self, instance: u32, now: Instant) -> bool {
+        self.0.get(&instance).is_some_and(|(failed_at, pause)| now < *failed_at + *pause)
+    }
+}
 
 /// From feature level 5 on.
 #[derive(Serialize, Deserialize)]
@@ -51,7 +75,7 @@ pub(super) struct LeaderLoads<'a> {
     /// Whether the job has a bandwidth limit, which a whole round of shares would exceed in bursts.
     is_throttled: &'a (dyn Fn() -> bool + Sync),
     attempt: u64,
-    failed: Mutex<BTreeSet<u32>>,
+    failures: Mutex<Failures>,
 }
 
 impl<'a> LeaderLoads<'a> {
@@ -67,7 +91,7 @@ impl<'a> LeaderLoads<'a> {
             repository,
             is_throttled,
             attempt: rand::random(),
-            failed: Mutex::default(),
+            failures: Mutex::default(),
         }
     }
 
@@ -87,12 +111,14 @@ impl<'a> LeaderLoads<'a> {
 impl Loaders for LeaderLoads<'_> {
     fn instances(&self) -> Vec<u32> {
         let leaders = if (self.is_throttled)() { BTreeSet::new() } else { self.database.restore_leaders() };
-        leaders.difference(&self.failed.lock()).copied().collect()
+        let (failures, now) = (self.failures.lock(), Instant::now());
+        leaders.into_iter().filter(|instance| !failures.is_paused(*instance, now)).collect()
     }
 
     async fn load(&self, instance: u32, share: &Share) -> bool {
-        let Err(error) = self.request_load(instance, share).await else { return true };
-        self.failed.lock().insert(instance);
+        let loaded = self.request_load(instance, share).await;
+        self.failures.lock().record(instance, loaded.is_err(), Instant::now());
+        let Err(error) = loaded else { return true };
         let (database, why) = (self.name, error.to_string());
         tracing::info!(database, instance, ?why, "an instance cannot load its share of a restore; the manager will");
         false
@@ -130,5 +156,26 @@ impl Service for Receiver {
         let work = AbortOnDropHandle::new(self.runtime.spawn(work));
         let response = async move { tokio::time::timeout(LOAD_TIMEOUT, work).await?? };
         Box::pin(async move { response.await.map_err(|error| error.to_string()) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_instance_gets_shares_again_after_a_pause_that_grows_until_it_succeeds() {
+        let (mut failures, mut now) = (Failures::default(), Instant::now());
+        for (has_failed, seconds) in [(true, 5), (true, 20), (true, 80), (false, 0), (true, 5)] {
+            failures.record(7, has_failed, now);
+            assert!(!failures.is_paused(8, now));
+            let began = now;
+            while failures.is_paused(7, now) {
+                now += Duration::from_secs(1);
+            }
+            assert_eq!((now - began).as_secs(), seconds);
+        }
+        (0..100).for_each(|_| failures.record(7, true, now));
+        assert!(!failures.is_paused(7, now + PAUSE_MAX));
     }
 }
