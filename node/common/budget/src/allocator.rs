@@ -8,16 +8,14 @@
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicIsize, Ordering};
 
 use crate::account::Charge;
+use crate::purge::note_freed;
 use crate::thread_cache::{self, CachingAllocator};
 
 /// A block of at least this size is large.
 const LARGE: usize = 16 << 10;
-/// Free memory is returned to the system whenever [`FREED_MAX`] bytes have been freed in blocks of at least this size.
-const HUGE: usize = 512 << 10;
-const FREED_MAX: usize = 128 << 20;
 /// Bytes by which the total may be wrong for each thread.
 const SLACK: usize = 64 << 10;
 
@@ -115,26 +113,6 @@ pub(crate) fn has_grown() -> bool {
 /// mimalloc with accounting. Messages and rows are many small blocks that one thread allocates and another frees, which
 /// is slow in the C library's allocator.
 pub struct CountingAllocator;
-
-/// Makes mimalloc return freed memory after a second, also in pieces smaller than a huge page. To be called before the
-/// process starts threads.
-pub fn return_memory_promptly() {
-    for option in [libmimalloc_sys::mi_option_allow_thp, libmimalloc_sys::mi_option_arena_purge_mult] {
-        // SAFETY: these options may change at any time, and no other thread reads them yet.
-        unsafe { libmimalloc_sys::mi_option_set(option, 1) };
-    }
-}
-
-/// mimalloc keeps freed memory for a second. In that time, a growing value can leave behind gigabytes of blocks that
-/// are too small to reuse.
-fn note_freed(size: usize) {
-    static FREED: AtomicUsize = AtomicUsize::new(0);
-    if size >= HUGE && FREED.fetch_add(size, Ordering::Relaxed) + size >= FREED_MAX {
-        FREED.store(0, Ordering::Relaxed);
-        // SAFETY: it has no precondition, and no call of mimalloc is in progress on this thread.
-        unsafe { libmimalloc_sys::mi_collect(true) };
-    }
-}
 
 /// The layout of a large block with space for its owner; `None` on overflow.
 fn with_owner(size: usize, align: usize) -> Option<Layout> {
