@@ -279,3 +279,54 @@ async fn build_under_kills(kind: &'static str) {
         grid.finish().await;
     }
 }
+
+mod long {
+    use super::*;
+
+    /// The most rows that one instance handles for a join, an index build and a restore.
+    async fn largest_shares(instances: usize) -> [u64; 3] {
+        let options =
+            Options { instances, managers: Some(3), k: 1, replica_sets: instances as u32, ..Options::slow_elections() };
+        let (mut grid, folder) = (Grid::start_with(options).await, tempfile::tempdir().unwrap());
+        let (addresses, location) = (listen(&mut grid).await, folder.path().display());
+        // Rows that hardly compress, so that each instance gets several shares of the restore.
+        let noise = vec!["md5(random()::text)"; 32].join(" || ");
+        for sql in [
+            "CREATE TABLE orders (id int PRIMARY KEY, region int, total int, note text) DISTRIBUTE BY HASH (id)",
+            "CREATE TABLE items (id int, line int, price int, PRIMARY KEY (id, line)) DISTRIBUTE BY HASH (id)",
+            &format!("INSERT INTO orders SELECT i, i % 5, i % 100, {noise} FROM generate_series(1, 400000) i"),
+            "INSERT INTO items SELECT id, line, id % 10 FROM generate_series(1, 30000) id, generate_series(1, 2) line",
+            "ANALYZE",
+        ] {
+            grid.session(1).batch(sql).await.unwrap();
+        }
+        let joined = largest_share(&addresses, "quorate_pushdown_rows_total", grid.session(1).batch(JOIN)).await;
+        let built =
+            largest_share(&addresses, BULK_LOADED, grid.session(1).batch("CREATE INDEX ON orders (total)")).await;
+        let wanted = grid.session(1).rows(JOIN).await.unwrap();
+        grid.session(1).batch("DROP INDEX orders_total_idx").await.unwrap();
+        take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
+        destroy(&grid).await;
+        let restore = format!("dbRestore demo -from {location} -replicaSets {instances}");
+        let restored = largest_share(&addresses, BULK_LOADED, grid.admin().must(&restore)).await;
+        open(&grid).await;
+        assert_eq!(grid.session(2).rows(JOIN).await.unwrap(), wanted);
+        joined.1.and(built.1).unwrap();
+        grid.finish().await;
+        [joined.0, built.0, restored.0]
+    }
+
+    /// The most that a counter grows on one instance during `work`, and the result of that.
+    async fn largest_share<T>(addresses: &[String], counter: &str, work: impl Future<Output = T>) -> (u64, T) {
+        let before = metric(addresses, counter).await.unwrap();
+        let result = work.await;
+        let after = metric(addresses, counter).await.unwrap();
+        (after.iter().zip(before).map(|(after, before)| after - before).max().unwrap(), result)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn four_times_the_instances_handle_a_third_of_the_rows_each() {
+        let (few, many) = (largest_shares(3).await, largest_shares(12).await);
+        assert!(few.iter().zip(many).all(|(few, many)| many > 0 && *few >= 3 * many), "{few:?} and {many:?}");
+    }
+}
