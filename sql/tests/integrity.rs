@@ -11,6 +11,7 @@ mod inverted;
 mod key_conditions;
 mod large_cascades;
 mod large_changes;
+mod long_subqueries;
 mod needless_work;
 mod pace;
 mod parameter_values;

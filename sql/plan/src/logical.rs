@@ -16,6 +16,7 @@ pub mod query;
 pub mod relational;
 pub mod routine_call;
 pub mod series;
+pub mod spilled_list;
 pub mod statement;
 pub mod target;
 

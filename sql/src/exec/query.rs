@@ -18,6 +18,8 @@ pub(crate) mod index_reader;
 mod init_plans;
 mod join_pushdown;
 mod key_index;
+mod key_list;
+mod list_file;
 mod lock_order;
 pub(crate) mod locking;
 pub(crate) mod operator;

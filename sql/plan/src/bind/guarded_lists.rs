@@ -44,12 +44,12 @@ impl Binder<'_> {
         let guards = Vec::from_iter(conjuncts.iter().filter(|it| is_row_independent(it)).cloned());
         for number in conjuncts.iter_mut().filter(|_| !guards.is_empty()).filter_map(compared_list) {
             match std::mem::replace(&mut self.init_plans[*number], BoundInitPlan::Unused) {
-                BoundInitPlan::List(query, element) if !query.is_volatile() && !query.locks_rows() => {
+                BoundInitPlan::List(query, result) if !query.is_volatile() && !query.locks_rows() => {
                     let columns = query.columns.clone();
                     let guarded = Node::Filter { input: Box::new(query.into_node()), conditions: guards.clone() };
                     // InitPlans run in order, and the guards may read later ones.
                     *number = self.init_plans.len();
-                    self.init_plans.push(BoundInitPlan::List(Box::new(BoundQuery::of_node(guarded, columns)), element));
+                    self.init_plans.push(BoundInitPlan::List(Box::new(BoundQuery::of_node(guarded, columns)), result));
                 }
                 other => self.init_plans[*number] = other,
             }

@@ -4,6 +4,7 @@
 //! integers, floats or text.
 
 use super::expression::{Comparison, Expr, Scope};
+use super::spilled_list::SpilledList;
 use crate::cast::Cast;
 use crate::collation::KeyOrder;
 use crate::error::Error;
@@ -30,15 +31,17 @@ impl KeyValues {
         }
     }
 
-    /// The values but NULL, which is equal to nothing.
-    pub fn eval(&self, scope: &Scope<'_>) -> Result<Vec<Value>, Error> {
+    /// The values but NULL, which is equal to nothing. `None` for a [`SpilledList`].
+    pub fn eval(&self, scope: &Scope<'_>) -> Result<Option<Vec<Value>>, Error> {
         let mut values =
             self.expressions().iter().map(|value| value.eval(scope, &[])).collect::<Result<Vec<_>, _>>()?;
-        if let (KeyValues::Array(_), [Value::Array(array)]) = (self, &values[..]) {
-            values = array.values().to_vec();
+        match (self, &values[..]) {
+            (KeyValues::Array(_), [Value::Array(array)]) => values = array.values().to_vec(),
+            (KeyValues::Array(_), [list]) if SpilledList::of(list).is_some() => return Ok(None),
+            _ => {}
         }
         values.retain(|value| !value.is_null());
-        Ok(values)
+        Ok(Some(values))
     }
 }
 

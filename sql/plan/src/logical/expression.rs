@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use super::relational::Subquery;
 use super::routine_call::Callee;
 use super::series::SeriesPlan;
+use super::spilled_list::SpilledList;
 use crate::cancel::check_interrupt;
 use crate::cast::Cast;
 use crate::context::EvalContext;
@@ -348,7 +349,10 @@ impl Expr {
                 // limit themselves.
                 arguments.iter().filter(|value| !matches!(value, Value::Array(_))).try_for_each(Value::admit_copy)?;
                 check_interrupt()?;
-                function.call(scope.context, &arguments)?
+                match arguments.first().and_then(SpilledList::of) {
+                    Some(list) => list.call(scope.context, function, &arguments[1..]),
+                    None => function.call(scope.context, &arguments),
+                }?
             }
             Expr::Call(callee, arguments) => callee.call_without_tables(scope, arguments, row)?,
             Expr::Cast(cast) => {
@@ -357,7 +361,10 @@ impl Expr {
                     operand.admit_copy()?;
                 }
                 check_interrupt_before(&operand)?;
-                cast.0.apply(scope.context, operand)?
+                match SpilledList::of(&operand) {
+                    Some(list) => list.cast(scope.context, &cast.0),
+                    None => cast.0.apply(scope.context, operand),
+                }?
             }
             Expr::And(operands) => {
                 let mut result = Some(true);
@@ -664,22 +671,27 @@ impl Comparison {
 }
 
 impl Quantified {
+    /// Whether a cast of the array changes no element.
+    pub(crate) fn is_relabeling(cast: &Cast) -> bool {
+        matches!((cast.from.element(), cast.to.element()), (Some(Type::Varchar(_) | Type::Name), Some(Type::Text)))
+    }
+
     fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Option<bool>, Error> {
         let operand = self.operand.value(scope, row)?;
         check_interrupt()?;
-        // Such a cast changes no element, and would copy the array and lose its hash table for each row.
-        let is_relabeled = |cast: &Cast| {
-            matches!((cast.from.element(), cast.to.element()), (Some(Type::Varchar(_) | Type::Name), Some(Type::Text)))
-        };
+        // Such a cast would copy the array and lose its hash table for each row.
         let array = match &self.array {
-            Expr::Cast(cast) if is_relabeled(&cast.0) => &cast.1,
+            Expr::Cast(cast) if Quantified::is_relabeling(&cast.0) => &cast.1,
             array => array,
         };
         match &*array.value(scope, row)? {
             Value::Null => Ok(None),
             Value::Array(array) if self.all => logic::all(scope.context, &self.op, &operand, array),
             Value::Array(array) => logic::any(scope.context, &self.op, &operand, array),
-            other => Err(crate::value::mismatch("array", other)),
+            other => match SpilledList::of(other) {
+                Some(list) => list.compare(scope.context, (&self.op, self.all), &operand),
+                None => Err(crate::value::mismatch("array", other)),
+            },
         }
     }
 }

@@ -6,6 +6,7 @@
 use super::expression::Expr;
 use super::query::BoundQuery;
 use super::statement::BoundStatement;
+use crate::cast::Cast;
 use crate::types::Type;
 
 /// A computation that runs before the statement. Expressions refer to its result by its index.
@@ -14,7 +15,7 @@ pub enum InitPlan<Q, S> {
     /// A subquery with one column and at most one row.
     Scalar(Box<Q>),
     /// A subquery with one column; the result is an array.
-    List(Box<Q>, Type),
+    List(Box<Q>, ListResult),
     /// A `List` that has become a semi join, or a named relation, whose rows the executor supplies.
     Unused,
     /// Whether a subquery has any row.
@@ -27,6 +28,17 @@ pub enum InitPlan<Q, S> {
     TxidCurrent,
     /// `txid_status(expr)`.
     TxidStatus(Expr),
+}
+
+/// The result of an [`InitPlan::List`].
+#[derive(Clone, Debug)]
+pub struct ListResult {
+    /// The type of the subquery's column.
+    pub element: Type,
+    /// Converts the array once, instead of for each row that is compared with it.
+    pub cast: Option<Box<Cast>>,
+    /// Whether it is only compared with, so that a [`SpilledList`](super::spilled_list::SpilledList) may replace it.
+    pub may_spill: bool,
 }
 
 /// An [`InitPlan`] as the binder makes it.
@@ -63,6 +75,18 @@ pub enum Timing {
 }
 
 impl BoundInitPlan {
+    pub(crate) fn list(query: Box<BoundQuery>, element: Type) -> BoundInitPlan {
+        BoundInitPlan::List(query, ListResult { element, cast: None, may_spill: false })
+    }
+
+    pub(crate) fn list_result(&mut self) -> Option<&mut ListResult> {
+        match self {
+            BoundInitPlan::List(_, result) => Some(result),
+            BoundInitPlan::Timed(timed) => timed.init_plan.list_result(),
+            _ => None,
+        }
+    }
+
     pub(crate) fn timed(self, timing: Timing) -> BoundInitPlan {
         BoundInitPlan::Timed(Box::new(TimedInitPlan { init_plan: self, timing }))
     }

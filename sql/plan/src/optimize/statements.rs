@@ -51,7 +51,7 @@ impl Optimizer<'_, '_> {
     fn init_plan(&mut self, bound: BoundInitPlan) -> Result<PlannedInitPlan, Error> {
         Ok(match bound {
             InitPlan::Scalar(query) => InitPlan::Scalar(Box::new(self.query(*query, None)?)),
-            InitPlan::List(query, element) => InitPlan::List(Box::new(self.query(*query, None)?), element),
+            InitPlan::List(query, result) => InitPlan::List(Box::new(self.query(*query, None)?), result),
             InitPlan::Exists(query) => InitPlan::Exists(Box::new(self.query(*query, Some(1.0))?)),
             InitPlan::Part(part) => {
                 let StatementPart { body, is_read, locking_ctes } = *part;

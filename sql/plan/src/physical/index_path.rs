@@ -24,6 +24,7 @@ use crate::logical::expression::{Expr, Scope};
 use crate::logical::implication::implies;
 use crate::logical::inverted::search::{SearchCondition, TermQuery};
 use crate::logical::query::SortKey;
+use crate::logical::spilled_list::SpilledList;
 use crate::logical::target::BoundIndex;
 use crate::storage::Placement;
 use crate::types::Type;
@@ -284,6 +285,13 @@ impl IndexPath {
         backwards.map_or((0, false), |backwards| (ordered, backwards))
     }
 
+    /// Whether a list of its values is on disk, and so does not narrow its ranges.
+    pub fn has_spilled_list(&self, scope: &Scope<'_>) -> bool {
+        let is_spilled = |array: &Expr| array.value(scope, &[]).is_ok_and(|it| SpilledList::of(&it).is_some());
+        let mut lists = self.equal.iter().flatten().chain(self.search.iter().map(SearchCondition::values));
+        lists.any(|values| matches!(values, KeyValues::Array(array) if is_spilled(array)))
+    }
+
     /// The ranges to read, in the order of the index. A [`SkipScan`] has none beforehand.
     pub fn spans(&self, table: &Table, scope: &Scope<'_>) -> Result<Vec<Span>, Error> {
         if self.skipped > 0 {
@@ -292,10 +300,10 @@ impl IndexPath {
         let index = &self.bound.index;
         let mut beginnings = vec![Row::new()];
         for part in &self.equal {
-            let values = part.as_ref().map_or(Ok(vec![Value::Null]), |values| values.eval(scope))?;
-            if beginnings.len().saturating_mul(values.len()) > SPANS_MAX {
+            let values = part.as_ref().map_or(Ok(Some(vec![Value::Null])), |values| values.eval(scope))?;
+            let Some(values) = values.filter(|it| beginnings.len().saturating_mul(it.len()) <= SPANS_MAX) else {
                 break;
-            }
+            };
             let longer = |before: &Row, value: &Value| before.iter().chain([value]).cloned().collect();
             beginnings =
                 beginnings.iter().flat_map(|before| values.iter().map(move |value| longer(before, value))).collect();

@@ -16,6 +16,7 @@ use crate::functions::{
 };
 use crate::logical::expression::{Comparison, Expr, Quantified, SpecialForm};
 use crate::logical::relational::AggregateCall;
+use crate::logical::spilled_list::SpilledList;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -163,7 +164,7 @@ impl Translator<'_, '_> {
             && !expr.must_await()
             && let Some(value) = (self.eval_const)(expr)
         {
-            return Some(PushdownExpr::Constant(value));
+            return SpilledList::of(&value).is_none().then_some(PushdownExpr::Constant(value));
         }
         Some(match expr {
             Expr::Column(ordinal) => PushdownExpr::Column(*ordinal),

@@ -5,11 +5,14 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use super::list_file::SpooledList;
 use super::{Frame, Reader, Run, SelectStream, evaluate};
 use crate::error::{Error, SqlState};
 use crate::exec::rows::memory;
 use crate::logical::expression::ExecParam;
-use crate::logical::init_plan::Timing;
+use crate::logical::init_plan::{ListResult, Timing};
+use crate::logical::spilled_list::SpilledList;
+use crate::physical::select::SelectPlan;
 use crate::physical::statement::{PlannedInitPlan, PlannedTimedInitPlan};
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value};
@@ -68,11 +71,7 @@ impl Run {
                 return Ok(named.map_or(ExecParam::Value(Value::Null), |(_, rows)| ExecParam::Rows(rows.clone())));
             }
             PlannedInitPlan::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
-            PlannedInitPlan::List(select, element) => {
-                let rows = self.collect(select, transaction, usize::MAX).await?;
-                let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();
-                Value::Array(Arc::new(Array::new(element.clone(), values)))
-            }
+            PlannedInitPlan::List(select, result) => self.list(select, result, transaction).await?,
             PlannedInitPlan::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
             PlannedInitPlan::TxidCurrent => Value::Int64(transaction.txid_current().await?),
             PlannedInitPlan::TxidStatus(id) => match evaluate::values(&[id], &[], self, transaction).await?[0].as_i64()
@@ -83,15 +82,45 @@ impl Run {
         }))
     }
 
+    /// The values of a query with one column: an array, or beyond the work memory a [`SpilledList`] if that is allowed.
+    async fn list(
+        &self,
+        select: &SelectPlan,
+        result: &ListResult,
+        transaction: &mut dyn Transaction,
+    ) -> Result<Value, Error> {
+        let (frame, mut reader) = (Frame::new(self), Reader::Direct(transaction));
+        let mut stream = SelectStream::start(select, &frame, None)?;
+        let (mut values, mut held, mut spooled) = (Vec::new(), 0, None);
+        while let Some(batch) = stream.pull(select, &frame, &mut reader, usize::MAX).await? {
+            held += memory(&batch);
+            values.extend(batch.into_iter().filter_map(|mut row| row.pop()));
+            if result.may_spill && held > self.work_memory() {
+                spooled.get_or_insert_with(|| Box::new(SpooledList::new(self))).extend(std::mem::take(&mut values))?;
+            } else {
+                self.check_memory(held)?;
+            }
+        }
+        let list = match spooled {
+            Some(file) => SpilledList::value(result.element.clone(), file),
+            None => Value::Array(Arc::new(Array::new(result.element.clone(), values))),
+        };
+        match &result.cast {
+            Some(cast) if let Some(spilled) = SpilledList::of(&list) => spilled.cast(&self.context, cast),
+            Some(cast) => cast.apply(&self.context, list),
+            None => Ok(list),
+        }
+    }
+
     /// The first `max_rows` rows of a query.
     async fn collect(
         &self,
-        select: &crate::physical::select::SelectPlan,
+        select: &SelectPlan,
         transaction: &mut dyn Transaction,
         max_rows: usize,
     ) -> Result<Vec<Row>, Error> {
         let (frame, mut reader) = (Frame::new(self), Reader::Direct(transaction));
-        let mut stream = SelectStream::start(select, &frame, (max_rows < usize::MAX).then_some(max_rows as u64))?;
+        let mut stream = SelectStream::start(select, &frame, Some(max_rows as u64))?;
         let mut rows = Vec::new();
         let mut held = 0;
         while rows.len() < max_rows {

@@ -234,13 +234,13 @@ pub(super) async fn next_matching_rows(
     if let TableReader::Index(index) = reader {
         // Below SERIALIZABLE, an index reader locks only if it names one row, so the order of the keys is no concern.
         let keys = index.all_keys(&access.table, usize::MAX, &mut Reader::of(transaction, meter)).await?;
-        *reader = TableReader::Keys(keys.unwrap_or_default().into_iter(), index.mode);
+        *reader = TableReader::Keys(keys.unwrap_or_default().into(), index.mode);
     }
     let TableReader::Keys(keys, ReadMode::Lock(lock)) = reader else {
         return Err(Error::internal("rows are locked by key without a list of keys"));
     };
-    let count = rows_at_once(&access.table, keys.len(), &frame.context);
-    let keys = Vec::from_iter(keys.take(count));
+    let count = rows_at_once(&access.table, keys.upcoming().len(), &frame.context);
+    let keys = keys.take(count)?;
     if keys.is_empty() {
         return Ok(None);
     }

@@ -22,6 +22,7 @@ mod subplans;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+pub(super) use disk_table::{DiskTable, DiskTableBuilder};
 pub(crate) use materialize::Materialized;
 pub(crate) use subplans::evaluate_for_row;
 

@@ -111,7 +111,7 @@ impl SelectStream {
             None => SourceState::new(plan, frame, source_limit, pushdown.as_ref())?,
         };
         if let (SourceState::Table(TableReader::Keys(keys, mode)), Source::Table(access)) = (&mut source, &plan.source)
-            && keys.len() > 1
+            && keys.upcoming().len() > 1
             && reads_keys_before_locking(plan, access, frame)
         {
             *mode = ReadMode::Client;

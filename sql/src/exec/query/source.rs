@@ -9,19 +9,18 @@ use super::cte::CteReader;
 use super::fetch_size::rows_at_once;
 use super::index_reader::IndexReader;
 use super::join_pushdown::{JoinScan, PendingJoin};
+use super::key_list::{KeyList, keys};
 use super::locking::RowLocker;
 use super::operator::OperatorState;
 use super::pushdown::ScanPushdown;
 use super::reader::{KEYS_AT_ONCE, RangeReader};
 use super::{Frame, Reader, SelectStream};
-use crate::catalog::Table;
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 use crate::exec::context::StatementContext;
 use crate::exec::rows::BATCH_ROWS;
 use crate::exec::stack::{poll_with_stack, with_stack};
 use crate::functions::row_address;
 use crate::key;
-use crate::logical::conditions::KeyValues;
 use crate::logical::expression::{Expr, RelationRows};
 use crate::logical::series::Series;
 use crate::physical::access::{Access, Path, RangePath};
@@ -31,7 +30,6 @@ use crate::physical::system_lookup::SystemLookup;
 use crate::row::xmin_of;
 use crate::statistics::TableCounters;
 use crate::storage::{LockStrength, Pages, Placement, ReadMode, RowLock, Scan, StoredRow, Transaction};
-use crate::types::Type;
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
@@ -288,7 +286,7 @@ pub(crate) enum PushdownPage {
 
 /// Reads a table by the access path that the plan chose.
 pub(crate) enum TableReader {
-    Keys(std::vec::IntoIter<(Placement, Bytes)>, ReadMode),
+    Keys(KeyList, ReadMode),
     Scan(RangeReader),
     Index(Box<IndexReader>),
 }
@@ -311,22 +309,28 @@ impl TableReader {
         }
         // An error is left for the filter to report, if a row reaches it.
         if access.one_time_filters.iter().any(|filter| matches!(filter.holds(&frame.scope(), &[]), Ok(false))) {
-            return Ok(TableReader::Keys(Vec::new().into_iter(), ReadMode::Client));
+            return Ok(TableReader::Keys(KeyList::default(), ReadMode::Client));
         }
         let is_full_scan = access.path.is_full_scan();
         count_access(access, frame);
         let is_retryable = !matches!(frame.plan.body, Body::CopyOut(..));
         match &access.path {
+            // One branch would find all rows, and the union would keep their keys in memory. The filter is complete.
+            Path::Union(paths) if paths.iter().any(|path| path.has_spilled_list(&frame.scope())) => {
+                let scan = Scan { client: true, ..Scan::of_all(&access.table, access.table.storage_id) };
+                Ok(TableReader::Scan(RangeReader::new(scan, false)))
+            }
             Path::Index(_) | Path::Union(_) => {
                 Ok(TableReader::Index(Box::new(IndexReader::new(access, frame, limit, is_retryable)?)))
             }
             Path::Keys(values) => {
                 let keys = keys(access, values, frame)?;
                 // Under a LIMIT most of the rows may not be needed, so they are locked later.
-                let lock = access.lock.filter(|_| limit.is_none() || keys.len() == 1);
+                let lock = access.lock.filter(|_| limit.is_none() || keys.upcoming().len() == 1);
                 // A row that leaves the only key no longer matches, so a retry would not find it either.
-                let lock = lock.map(|lock| RowLock { follows_moves: keys.len() > 1, is_unread: true, ..lock });
-                Ok(TableReader::Keys(keys.into_iter(), lock.map_or(ReadMode::Client, ReadMode::Lock)))
+                let lock =
+                    lock.map(|lock| RowLock { follows_moves: keys.upcoming().len() > 1, is_unread: true, ..lock });
+                Ok(TableReader::Keys(keys, lock.map_or(ReadMode::Client, ReadMode::Lock)))
             }
             Path::Range(path) => Ok(match key_range(access, path, frame)? {
                 Some((placement, range)) => {
@@ -349,14 +353,14 @@ impl TableReader {
                     TableReader::Scan(range)
                 }
                 // A comparison with NULL: no rows.
-                None => TableReader::Keys(Vec::new().into_iter(), ReadMode::Client),
+                None => TableReader::Keys(KeyList::default(), ReadMode::Client),
             }),
         }
     }
 
     pub(crate) fn is_done(&self) -> bool {
         match self {
-            TableReader::Keys(keys, _) => keys.len() == 0,
+            TableReader::Keys(keys, _) => keys.upcoming().is_empty(),
             TableReader::Scan(range) => range.is_done(),
             TableReader::Index(reader) => reader.is_done(),
         }
@@ -394,8 +398,8 @@ impl TableReader {
         let storage = &mut storage.or_historical(&mut historical);
         match self {
             TableReader::Keys(keys, mode) => {
-                let count = rows_at_once(&access.table, keys.len(), &frame.context);
-                let wanted: Vec<(Placement, Bytes)> = keys.take(count).collect();
+                let count = rows_at_once(&access.table, keys.upcoming().len(), &frame.context);
+                let wanted = keys.take(count)?;
                 if wanted.is_empty() {
                     return Ok(None);
                 }
@@ -541,69 +545,6 @@ pub(crate) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
     let mut row = Vec::with_capacity(access.stored_ordinals.len());
     access.codec.decode_columns(value, &access.stored_ordinals, &mut row)?;
     Ok(row)
-}
-
-/// Whether an integer is too large for this part of the primary key. No row has such a key, and it cannot be decoded to
-/// find its slot.
-fn is_out_of_range(table: &Table, part: usize, value: &Value) -> bool {
-    match table.key_columns().get(part).map(|column| &table.columns[*column].ty) {
-        Some(Type::Int16) => value.as_i64().is_some_and(|number| i16::try_from(number).is_err()),
-        Some(Type::Int32) => value.as_i64().is_some_and(|number| i32::try_from(number).is_err()),
-        _ => false,
-    }
-}
-
-/// The distinct keys formed by all combinations of the key columns' values, in order.
-fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Vec<(Placement, Bytes)>, Error> {
-    let scope = frame.scope();
-    let table = &access.table;
-    // The common case: one key.
-    if let Some(values) = columns
-        .iter()
-        .map(|column| if let KeyValues::One(value) = column { Some(value) } else { None })
-        .collect::<Option<Vec<_>>>()
-    {
-        let mut key = Vec::with_capacity(values.len());
-        for value in values {
-            let value = value.value(&scope, &[])?;
-            if value.is_null() || is_out_of_range(table, key.len(), &value) {
-                return Ok(Vec::new());
-            }
-            key.push(value);
-        }
-        let encoded = match key.first().map(|value| &**value) {
-            Some(Value::Bytes(bytes)) if table.key_columns().is_empty() => {
-                let Some(row_id) = bytes.last_chunk::<{ key::ROW_ID_LENGTH }>() else { return Ok(Vec::new()) };
-                [&key::storage_prefix(table.storage_id)[..], row_id].concat().into()
-            }
-            _ => key::encode_key(table.storage_id, key.iter().map(|value| &**value))?,
-        };
-        return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)]);
-    }
-    let mut prefixes: Vec<Vec<u8>> = vec![key::storage_prefix(table.storage_id).to_vec()];
-    for (part, column) in columns.iter().enumerate() {
-        let values = column.eval(&scope)?;
-        let mut encoded: Vec<Vec<u8>> = Vec::with_capacity(values.len());
-        for value in values.iter().filter(|value| !is_out_of_range(table, part, value)) {
-            let mut bytes = Vec::new();
-            key::encode_value(value, &mut bytes)?;
-            encoded.push(bytes);
-        }
-        encoded.sort_unstable();
-        encoded.dedup();
-        if prefixes.len().saturating_mul(encoded.len()) > KEYS_MAX.max(prefixes.len()).max(encoded.len()) {
-            let message = format!("the lists of a statement can combine to at most {KEYS_MAX} keys");
-            let hint = "Shorten the lists, or join the table with one of them.";
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint));
-        }
-        let bytes = |parts: &[Vec<u8>]| parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
-        quorate_budget::admit(bytes(&prefixes) * encoded.len() + bytes(&encoded) * prefixes.len())?;
-        prefixes = prefixes
-            .iter()
-            .flat_map(|prefix| encoded.iter().map(move |value| [prefix.as_slice(), value.as_slice()].concat()))
-            .collect();
-    }
-    prefixes.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into()))).collect()
 }
 
 /// The range of keys to scan, and its placement; `None` if it is empty or a bound is NULL.

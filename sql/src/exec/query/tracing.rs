@@ -43,7 +43,7 @@ fn slots_of(values: &KeyValues, scope: &Scope<'_>) -> Vec<u16> {
     };
     let mut calls_routine = false;
     expressions.iter().for_each(|value| value.walk(&mut |part| calls_routine |= matches!(part, Expr::Call(..))));
-    let values = if calls_routine { Vec::new() } else { values.eval(scope).unwrap_or_default() };
+    let values = if calls_routine { Vec::new() } else { values.eval(scope).ok().flatten().unwrap_or_default() };
     values.iter().take(KEYS_MAX).filter_map(slot_of).collect()
 }
 

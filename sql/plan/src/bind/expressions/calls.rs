@@ -602,7 +602,7 @@ impl Binder<'_> {
                 let ty = Type::Array(Box::new(element.clone()));
                 Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Array(element.clone()), plan, ty }))
             }
-            Err(plan) => self.subquery_result(BoundInitPlan::List(plan, element.clone()), start),
+            Err(plan) => self.subquery_result(BoundInitPlan::list(plan, element.clone()), start),
         };
         Ok((expr, element))
     }
@@ -630,8 +630,8 @@ impl Binder<'_> {
         };
         let (plan, element, init_plan_id) = match array {
             Expr::InitPlan(init_plan_id) => match &self.init_plans[*init_plan_id] {
-                BoundInitPlan::List(plan, element) if !plan.is_volatile() => {
-                    (plan.clone().into_node(), element, Some(*init_plan_id))
+                BoundInitPlan::List(plan, result) if !plan.is_volatile() => {
+                    (plan.clone().into_node(), &result.element, Some(*init_plan_id))
                 }
                 _ => return,
             },
@@ -650,8 +650,8 @@ impl Binder<'_> {
         }
     }
 
-    /// `operand IN (query)`. A short result of an uncorrelated query is computed once, as an array. One that may be
-    /// long is left to a join.
+    /// `operand IN (query)`. An uncorrelated query with one column is computed once, as a list, unless it becomes a
+    /// semi join.
     pub(super) fn in_subquery(
         &mut self,
         operand: &ast::Expr,
@@ -672,9 +672,9 @@ impl Binder<'_> {
         let plan = match (plan.correlated(), &operands[..], &types[..]) {
             (Ok(plan), ..) => plan,
             (Err(plan), [operand], [element]) => {
-                let init_plan_id = self.subquery_result(BoundInitPlan::List(plan, element.clone()), start);
+                let init_plan_id = self.subquery_result(BoundInitPlan::list(plan, element.clone()), start);
                 let list = TypedExpr::new(init_plan_id, Type::Array(Box::new(element.clone())));
-                return self.quantified_array(BinaryOp::Equal, operand.clone(), list, false, negated);
+                return self.compare_with_subquery(BinaryOp::Equal, operand.clone(), list, false, negated);
             }
             (Err(plan), ..) => plan.into_node(),
         };

@@ -14,6 +14,7 @@ use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, UnaryOp, record_null_test, resolve_binary, resolve_unary};
 use crate::logical::expression::{Comparison, Expr, Quantified, SpecialForm};
+use crate::logical::routine_call::Callee;
 use crate::parse::long_list;
 use crate::types::Type;
 use crate::value::Value;
@@ -608,7 +609,7 @@ impl Binder<'_> {
             let (init_plan, element) = self.list_subquery(query)?;
             let list =
                 TypedExpr { collation: self.operand_collation.clone(), ..TypedExpr::new(init_plan, element.array()) };
-            return self.quantified_array(op, operand, list, all, false);
+            return self.compare_with_subquery(op, operand, list, all, false);
         }
         let array = self.expression(right)?;
         self.quantified_array(op, operand, array, all, false)
@@ -622,6 +623,36 @@ impl Binder<'_> {
         ty: &Type,
     ) -> Result<Option<std::sync::Arc<str>>, Error> {
         if is_ordering(op) { self.order_of(&Collation::of_all(operands), ty) } else { Ok(None) }
+    }
+
+    /// As [`Self::quantified_array`], for the `list` of a subquery. Its InitPlan may spill, because the statement
+    /// cannot use the list otherwise, and the casts and functions that the planner applies convert each element alone.
+    pub(super) fn compare_with_subquery(
+        &mut self,
+        op: BinaryOp,
+        operand: TypedExpr,
+        list: TypedExpr,
+        all: bool,
+        negated: bool,
+    ) -> Result<TypedExpr, Error> {
+        let number = match &list.expr {
+            Expr::InitPlan(number) => Some(*number),
+            Expr::Call(callee, _) if let Callee::Subquery { init_plans, .. } = &**callee => init_plans.last().copied(),
+            _ => None,
+        };
+        let mut comparison = self.quantified_array(op, operand, list, all, negated)?;
+        if let Expr::Quantified(any) = &mut comparison.expr
+            && let Some(result) = number.and_then(|number| self.init_plans[number].list_result())
+        {
+            result.may_spill = is_converted_list(&any.array);
+            if let Expr::Cast(cast) = &any.array
+                && is_list(&cast.1)
+                && !Quantified::is_relabeling(&cast.0)
+            {
+                (result.cast, any.array) = (Some(Box::new(cast.0.clone())), cast.1.clone());
+            }
+        }
+        Ok(comparison)
     }
 
     /// `operand op ANY (array)` with both sides bound.
@@ -663,6 +694,23 @@ impl Binder<'_> {
             Expr::Quantified(Box::new(Quantified { op: function, operand, array, all, negated })),
             Type::Bool,
         ))
+    }
+}
+
+/// Whether the array of a comparison with a subquery is that subquery's result itself.
+fn is_list(array: &Expr) -> bool {
+    match array {
+        Expr::Call(callee, _) => matches!(**callee, Callee::Subquery { .. }),
+        other => matches!(other, Expr::InitPlan(_)),
+    }
+}
+
+/// As [`is_list`], but built-in casts and functions may convert the result.
+fn is_converted_list(array: &Expr) -> bool {
+    match array {
+        Expr::Cast(cast) => is_converted_list(&cast.1),
+        Expr::Function(_, arguments) => arguments.first().is_some_and(is_converted_list),
+        other => is_list(other),
     }
 }
 

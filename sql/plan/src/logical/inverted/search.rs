@@ -249,6 +249,10 @@ impl SearchCondition {
         found
     }
 
+    pub(crate) fn values(&self) -> &KeyValues {
+        &self.values
+    }
+
     /// Whether it compares a scalar column, whose statistics give its selectivity.
     pub(crate) fn is_equality(&self) -> bool {
         self.strategy == Strategy::Equal
@@ -261,7 +265,8 @@ impl SearchCondition {
     }
 
     pub(crate) fn query(&self, index: &Index, scope: &Scope<'_>) -> Result<TermQuery, Error> {
-        let (part, values) = (Part { index, number: self.part }, self.values.eval(scope)?);
+        let Some(values) = self.values.eval(scope)? else { return Ok(TermQuery::Everything) };
+        let part = Part { index, number: self.part };
         values.iter().map(|value| part.query(self.strategy, value, scope)).collect::<Result<_, _>>().map(TermQuery::any)
     }
 }

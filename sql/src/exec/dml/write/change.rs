@@ -82,7 +82,7 @@ async fn change_locked(
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
         reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
-            Some(keys) => TableReader::Keys(keys.into_iter(), index.mode),
+            Some(keys) => TableReader::Keys(keys.into(), index.mode),
             None => {
                 let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
                 TableReader::Scan(RangeReader::new(scan, false))
@@ -101,7 +101,7 @@ async fn change_locked(
         if changes.may_be_self_modified
             && let TableReader::Keys(keys, _) = &reader
         {
-            Box::pin(refuse_modified_keys(plan, keys.as_slice(), changes, transaction)).await?;
+            Box::pin(refuse_modified_keys(plan, keys.upcoming(), changes, transaction)).await?;
         }
         let found = if let (Some(search), TableReader::Scan(range), false) =
             (search, &mut reader, changes.may_be_self_modified)
@@ -114,8 +114,8 @@ async fn change_locked(
             };
             found
         } else if let (TableReader::Keys(keys, ReadMode::Lock(row_lock)), Some(filter)) = (&mut reader, &plan.filter) {
-            let batch_size = rows_at_once(&plan.access.table, keys.len(), &run.context);
-            let keys = Vec::from_iter(keys.by_ref().take(batch_size));
+            let batch_size = rows_at_once(&plan.access.table, keys.upcoming().len(), &run.context);
+            let keys = keys.take(batch_size)?;
             if keys.is_empty() {
                 break;
             }

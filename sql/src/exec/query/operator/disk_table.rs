@@ -6,7 +6,7 @@
 use super::Pulled;
 use crate::error::Error;
 use crate::exec::query::{Frame, Reader, SelectStream};
-use crate::exec::spill::{Sorter, Spool, hash_key};
+use crate::exec::spill::{Sorter, SpillContext, Spool, hash_key};
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
 use crate::physical::operator::Materialize;
@@ -38,28 +38,28 @@ fn stored_hash(row: &[Value]) -> i64 {
     row.last().and_then(Value::as_i64).expect("a stored row ends with its hash")
 }
 
-pub(super) struct DiskTableBuilder {
+pub(crate) struct DiskTableBuilder {
     sorter: Sorter,
     has_keys: bool,
 }
 
 impl DiskTableBuilder {
-    pub(super) fn new(columns: usize, keys: usize) -> DiskTableBuilder {
+    pub(crate) fn new(columns: usize, keys: usize) -> DiskTableBuilder {
         DiskTableBuilder { sorter: Sorter::new(vec![SortKey::ascending(columns + keys)]), has_keys: keys > 0 }
     }
 
-    pub(super) fn push(&mut self, mut row: Row, key: &[Value], frame: &Frame<'_>) -> Result<(), Error> {
+    pub(crate) fn push(&mut self, mut row: Row, key: &[Value], context: &impl SpillContext) -> Result<(), Error> {
         if key.iter().any(Value::is_null) {
             return Ok(());
         }
         row.extend(key.iter().cloned().chain([Value::Int64(hash_of(key))]));
-        self.sorter.push(row, frame)
+        self.sorter.push(row, context)
     }
 
-    pub(super) fn finish(self, frame: &Frame<'_>) -> Result<DiskTable, Error> {
+    pub(crate) fn finish(self, context: &impl SpillContext) -> Result<DiskTable, Error> {
         let (mut sorted, mut index) = (self.sorter.finish()?, Vec::new());
         let block_bytes = if self.has_keys { BLOCK_BYTES } else { usize::MAX };
-        let mut rows = Spool::on_disk(frame.spool_space()).with_blocks_of(block_bytes);
+        let mut rows = Spool::on_disk(context.spool_space()).with_blocks_of(block_bytes);
         while let Some(row) = sorted.next_row()? {
             if rows.len().is_multiple_of(INDEX_INTERVAL) {
                 index.push(stored_hash(&row));
@@ -91,7 +91,7 @@ impl DiskTable {
         builder.finish(frame)
     }
 
-    pub(super) fn contains(&self, key: Row) -> Result<bool, Error> {
+    pub(crate) fn contains(&self, key: Row) -> Result<bool, Error> {
         let mut lookup = self.find(key);
         while let Some(rows) = self.next_rows(&mut lookup)? {
             if !rows.is_empty() {
