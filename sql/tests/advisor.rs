@@ -274,3 +274,34 @@ fn an_automatic_move_needs_disk_space_and_is_not_reversed_for_a_day() {
     assert_eq!(moves_at(23, "n"), "");
     assert_eq!(moves_at(25, "n"), "kv DISTRIBUTE BY HOME (0)");
 }
+
+#[test]
+fn a_large_table_does_not_spread_while_moves_are_off_or_if_it_is_pinned() {
+    let database = Arc::new(MemoryDatabase::new());
+    database.set_auto_placement(true);
+    database.set_replica_sets(3);
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, v text);
+        CREATE TABLE pinned (id int PRIMARY KEY, v text) DISTRIBUTE BY HOME (0);
+        INSERT INTO t SELECT i, repeat(md5(i::text), 64) FROM generate_series(1, 1000) i;
+        INSERT INTO pinned SELECT * FROM t;
+        ALTER DATABASE test SET quorate.placement_moves_size = 1";
+    let mut client = Client::of(database.clone(), 1, Arc::default(), schema);
+    let (Client(mut advisor), mut reviews) = (Client::of(database, 0, Arc::default(), ""), PlacementReviews::default());
+    let mut now = Instant::now();
+    // Changes the setting, and reviews a few times while transactions commit.
+    let mut moves_with = |mode: &str| {
+        client.run(&format!("ALTER DATABASE test SET quorate.placement_moves = {mode}"));
+        let mut moves = Vec::new();
+        for _ in 0..3 {
+            client.run("UPDATE pinned SET v = v WHERE id = 1");
+            now += Duration::from_secs(11);
+            for advice in block_on(advisor.review_placement(&mut reviews, now)).unwrap() {
+                assert!(block_on(advisor.apply_advice(&advice, &mut reviews)).unwrap(), "{}", advice.statement);
+                moves.push(advice.name);
+            }
+        }
+        moves
+    };
+    assert_eq!(moves_with("off"), [""; 0]);
+    assert_eq!(moves_with("on"), ["t"]);
+}
