@@ -5,8 +5,8 @@
 //!
 //! A large transaction *stages* writes: it sends them to the leader before the commit. A savepoint cannot undo staged
 //! writes, so the writes after a savepoint are staged only when they alone exceed `transaction_memory`. That makes the
-//! savepoint *irreversible*, and a rollback to it is refused. A savepoint that serves only to retry a statement is
-//! given up earlier if memory is short, because the statement would otherwise fail.
+//! savepoint *irreversible*, and a rollback to it is refused. Savepoints are given up earlier if memory is short,
+//! because the statement would otherwise fail. Those that serve only to retry a statement go first.
 
 use std::collections::BTreeSet;
 
@@ -66,7 +66,8 @@ impl Transaction {
         self.check_usable()?;
         if self.irreversible_savepoint.is_some_and(|irreversible| savepoint <= irreversible) {
             return Err(TxnError::Limit(format!(
-                "cannot roll back to the savepoint: the changes made since exceed transaction_memory ({} bytes)",
+                "cannot roll back to the savepoint: the changes made since exceed transaction_memory ({} bytes) or the \
+                 free memory",
                 self.shared.config.transaction_memory
             )));
         }

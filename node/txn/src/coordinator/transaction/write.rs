@@ -29,6 +29,9 @@ const LARGE_LOAD_ROUNDS: u32 = 16;
 const LARGE_LOAD_FACTOR: usize = 4;
 /// A buffer of up to the memory limit divided by this is not staged early, even if memory is short.
 const TIGHT_MEMORY_DIVISOR: usize = 16;
+/// A client's savepoints are given up once the session could not allocate the buffer's size divided by this. Retries
+/// are given up sooner, because only a conflict shows their loss.
+const SAVEPOINT_MARGIN_DIVISOR: usize = 4;
 /// The most keys in one request of [`Transaction::check_inserts`].
 const CHECKED_KEYS_MAX: usize = 4096;
 
@@ -145,22 +148,29 @@ impl Transaction {
         Ok(())
     }
 
-    /// The bytes of the writes that the client cannot roll back.
+    /// The bytes of the writes that the client cannot roll back, or of all writes if memory is nearly exhausted.
     fn freeable_bytes(&self) -> usize {
-        if self.has_only_retry_savepoints() { self.buffered_bytes() } else { self.stageable_bytes() }
+        let may_stage_all = self.has_only_retry_savepoints() || self.is_memory_nearly_exhausted();
+        if may_stage_all { self.buffered_bytes() } else { self.stageable_bytes() }
+    }
+
+    fn is_memory_nearly_exhausted(&self) -> bool {
+        let buffered = self.buffered_bytes();
+        is_worth_freeing(buffered) && quorate_budget::admit(buffered / SAVEPOINT_MARGIN_DIVISOR).is_err()
     }
 
     /// Whether the buffer, although within `transaction_memory`, is about to fail its statement for `memory_limit`.
     /// Without lock sessions, spilling images could lose their mark.
     fn must_free_memory(&self) -> bool {
         let freeable = self.freeable_bytes();
-        freeable > quorate_budget::limit() / TIGHT_MEMORY_DIVISOR
+        is_worth_freeing(freeable)
             && quorate_budget::admit(freeable).is_err()
             && (self.options.lock_sessions || self.marks.is_empty())
     }
 
-    /// Stages at least half of the freeable writes. It gives up the retries of statements, and then spills images, only
-    /// as far as that is needed. Waits for the writes, because they take memory while in flight.
+    /// Stages at least half of the freeable writes. Only as far as that is needed, it gives up the retries of
+    /// statements, then spills images, and then gives up the client's savepoints. Waits for the writes, because they
+    /// take memory while in flight.
     async fn free_memory(&mut self) -> Result<(), TxnError> {
         let target = self.freeable_bytes() / 2;
         self.stage(0).await?;
@@ -169,6 +179,12 @@ impl Transaction {
             self.stage(0).await?;
         }
         if self.freeable_bytes() > target {
+            self.spill_images().await?;
+            self.stage(0).await?;
+        }
+        self.await_staging().await?;
+        if self.buffered_bytes() > target && self.is_memory_nearly_exhausted() {
+            self.make_savepoints_irreversible();
             self.spill_images().await?;
             self.stage(0).await?;
         }
@@ -228,6 +244,10 @@ impl Transaction {
         self.must_roll_back = true;
         Err(Box::pin(self.validate_before_error(error)).await)
     }
+}
+
+fn is_worth_freeing(bytes: usize) -> bool {
+    bytes > quorate_budget::limit() / TIGHT_MEMORY_DIVISOR
 }
 
 struct StagingTask {
