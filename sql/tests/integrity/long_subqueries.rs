@@ -140,6 +140,8 @@ fn the_result_is_on_disk_and_an_array_still_has_a_limit() {
     assert!(scratch.spilled() > 0);
     run("COMMIT").unwrap();
     assert_eq!(scratch.spilled(), 0);
+    let plan = run("EXPLAIN ANALYZE SELECT 1 NOT IN (SELECT generate_series(1, 5000))").unwrap();
+    assert!(format!("{plan:?}").contains("Spilled: "), "{plan:?}");
     let array = run("SELECT 1 = ANY (array_remove(ARRAY(SELECT generate_series(1, 5000)), 1))");
     assert_eq!(array.unwrap_err().code, SqlState::OUT_OF_MEMORY);
 }

@@ -96,7 +96,9 @@ impl Run {
             held += memory(&batch);
             values.extend(batch.into_iter().filter_map(|mut row| row.pop()));
             if result.may_spill && held > self.work_memory() {
-                spooled.get_or_insert_with(|| Box::new(SpooledList::new(self))).extend(std::mem::take(&mut values))?;
+                spooled
+                    .get_or_insert_with(|| Box::new(SpooledList::new(&frame)))
+                    .extend(std::mem::take(&mut values))?;
             } else {
                 self.check_memory(held)?;
             }

@@ -3,19 +3,18 @@
 //! The values are spooled in their order. The first search also builds a [`DiskTable`] of them, so a list that is only
 //! converted, or only read as keys, does without one.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use quorate_budget::run_blocking;
 
-use super::Run;
 use super::operator::{DiskTable, DiskTableBuilder};
 use crate::error::Error;
-use crate::exec::spill::{SpillContext as _, Spool, StatementSpace};
+use crate::exec::spill::{SpillContext, Spool, StatementSpace};
 use crate::logical::spilled_list::ListFile;
 use crate::value::{Row, Value};
 
 pub(super) struct SpooledList {
-    space: Arc<StatementSpace>,
+    space: StatementSpace,
     /// One row for each value.
     rows: Spool,
     has_null: bool,
@@ -23,12 +22,8 @@ pub(super) struct SpooledList {
 }
 
 impl SpooledList {
-    pub(super) fn new(run: &Run) -> SpooledList {
-        let scratch = run.context.session_state.scratch.clone();
-        SpooledList::within(Arc::new(StatementSpace::new(scratch, run.spill_threshold())))
-    }
-
-    fn within(space: Arc<StatementSpace>) -> SpooledList {
+    pub(super) fn new(context: &impl SpillContext) -> SpooledList {
+        let space = StatementSpace::like(context);
         SpooledList { rows: Spool::on_disk(space.spool_space()), space, has_null: false, table: OnceLock::new() }
     }
 
@@ -50,7 +45,7 @@ impl SpooledList {
     }
 
     fn build_table(&self) -> Result<DiskTable, Error> {
-        let (mut builder, space) = (DiskTableBuilder::new(0, 1), &*self.space);
+        let (mut builder, space) = (DiskTableBuilder::new(0, 1), &self.space);
         self.for_each_batch(|batch| batch.into_iter().try_for_each(|value| builder.push(Row::new(), &[value], space)))?;
         run_blocking(|| builder.finish(space))
     }
@@ -72,7 +67,7 @@ impl ListFile for SpooledList {
     }
 
     fn map(&self, convert: &dyn Fn(Vec<Value>) -> Result<Vec<Value>, Error>) -> Result<Box<dyn ListFile>, Error> {
-        let mut converted = SpooledList::within(self.space.clone());
+        let mut converted = SpooledList::new(&self.space);
         self.for_each_batch(|batch| converted.extend(convert(batch)?))?;
         Ok(Box::new(converted))
     }

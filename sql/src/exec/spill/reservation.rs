@@ -35,6 +35,12 @@ impl StatementSpace {
     pub(crate) fn new(scratch: Arc<Scratch>, work_memory: usize) -> StatementSpace {
         StatementSpace { spools: SpoolSpace::new(scratch.clone(), work_memory), scratch, work_memory }
     }
+
+    /// The limits and the space of a plan, for work that cannot borrow them.
+    pub(crate) fn like(plan: &impl SpillContext) -> StatementSpace {
+        let (scratch, spools) = (plan.scratch().clone(), plan.spool_space().clone());
+        StatementSpace { scratch, spools, work_memory: plan.spill_threshold() }
+    }
 }
 
 impl SpillContext for StatementSpace {
