@@ -108,3 +108,30 @@ fn rows_with_new_primary_keys_spill_until_all_old_keys_are_free() {
         assert_eq!(scratch.spilled(), 0);
     }
 }
+
+#[test]
+fn the_references_of_many_rows_with_new_primary_keys_are_all_checked() {
+    let shift =
+        |bad: i32| format!("UPDATE child SET id = id + 100000, a = CASE id WHEN {bad} THEN 0 ELSE 2 END, b = 'b0'");
+    check(&[("", &shift(0), "22500 22500 0"), ("", &shift(7), "23503"), ("INITIALLY DEFERRED", &shift(7), "23503")]);
+}
+
+#[test]
+fn rows_that_a_cascade_moves_to_other_partitions_spill() {
+    let scratch = scratch();
+    let session = &mut session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(YieldingTimer), 16 << 10);
+    let rotate = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (0), (1), (2), (3);
+        CREATE TABLE t (id int, n int REFERENCES parent ON UPDATE CASCADE, PRIMARY KEY (n, id)) PARTITION BY LIST (n);
+        CREATE TABLE t01 PARTITION OF t FOR VALUES IN (0, 1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
+        CREATE TABLE t3 (n int NOT NULL, id int NOT NULL); ALTER TABLE t ATTACH PARTITION t3 FOR VALUES IN (3);
+        INSERT INTO t SELECT i, i % 4 FROM generate_series(1, 2000) i;
+        CREATE TABLE seen (pairs bigint);
+        CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO seen
+            SELECT count(*) FROM before b JOIN after a USING (id) WHERE a.n = (b.n + 2) % 4; RETURN NULL; END';
+        CREATE TRIGGER see AFTER UPDATE ON t REFERENCING OLD TABLE before NEW TABLE after EXECUTE FUNCTION see();
+        UPDATE parent SET id = (id + 2) % 4;
+        SELECT count(*) || ' moved, ' || (SELECT sum(pairs) FROM seen) || ' seen' FROM t WHERE n = (id + 2) % 4";
+    let outcome = format!("{:?}", block_on(run(session, rotate)).unwrap());
+    assert!(outcome.contains("2000 moved, 2000 seen"), "{outcome}");
+    assert_eq!(scratch.spilled(), 0);
+}

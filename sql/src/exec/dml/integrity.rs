@@ -46,7 +46,7 @@ struct RemovedKeys {
 #[derive(Default)]
 struct AddedValues {
     unchecked: Vec<Row>,
-    /// The values that have failed a check. They are checked again at the end of the statement.
+    /// The values that have failed a check, or could not be checked yet. They are checked at the end of the statement.
     unresolved: ParentKeys,
 }
 
@@ -182,6 +182,14 @@ impl PendingConstraintChecks {
             unresolved.spill_if_large(context)?;
         }
         Ok(())
+    }
+
+    /// As [`Self::prune`], for values that cannot be checked yet.
+    pub(super) fn postpone(&mut self, context: &StatementContext) -> Result<(), Error> {
+        self.added.values_mut().try_for_each(|AddedValues { unchecked, unresolved }| {
+            unresolved.rows.append(unchecked);
+            unresolved.spill_if_large(context)
+        })
     }
 
     fn take_checks(&mut self, table: u32) -> impl Iterator<Item = DueCheck> + use<> {

@@ -10,12 +10,13 @@
 mod moves;
 mod triggers;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::moves::{MovedRow, MovedRows};
+use self::moves::MovedRows;
 use self::triggers::ActionTriggers;
 use super::children::{SearchPurpose, children, spooled_key};
 use super::integrity::{PendingConstraintChecks, still_referenced_error, whole_rows};
@@ -30,7 +31,7 @@ use crate::exec::query::Run;
 use crate::exec::query::evaluate::StoredEvaluator;
 use crate::exec::query::fetch_size::rows_at_once;
 use crate::exec::query::source::{FoundRow, fetch};
-use crate::exec::spill::{SortedRows, Sorter, StatementSpace};
+use crate::exec::spill::{SortedRows, Sorter, SpillContext as _, SpoolSpace, StatementSpace};
 use crate::key::encode_key;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::query::SortKey;
@@ -260,6 +261,8 @@ impl<'c> Actions<'c> {
             triggers,
             target: &target,
             moved: BTreeMap::new(),
+            // All moves of a round share one work memory.
+            moved_space: moved.first().map_or(self.space.spool_space(), |first| &first.space).clone(),
         };
         let deletes = |child: &Child| self.steps[child.step].event() == Some(TriggerEvent::Delete);
         let rows_max = rows_at_once(table, self.count, context);
@@ -291,9 +294,7 @@ impl<'c> Actions<'c> {
         if let Some(triggers) = changes.triggers {
             Box::pin(triggers.end(transaction)).await?;
         }
-        for (ancestor, rows) in changes.moved.into_values() {
-            moved.push(MovedRows::new(rows, table, ancestor)?);
-        }
+        moved.extend(changes.moved.into_values());
         Ok(Some(pending_checks))
     }
 }
@@ -325,7 +326,8 @@ struct ChildChanges<'a, 't> {
     triggers: Option<ActionTriggers<'t>>,
     target: &'a Target,
     /// The rows that have left this partition, by the id of the ancestor that routes them.
-    moved: BTreeMap<u32, (Arc<Table>, Vec<MovedRow>)>,
+    moved: BTreeMap<u32, MovedRows>,
+    moved_space: Arc<SpoolSpace>,
 }
 
 /// The index of a step that has changed a row, and the row before that change.
@@ -476,8 +478,10 @@ impl ChildChanges<'_, '_> {
         if let Some((triggers, (step, row))) = self.triggers.as_mut().zip(last.as_ref()) {
             triggers.after_row(*step, [Some(row), None], transaction).await?;
         }
-        let (_, rows) = self.moved.entry(ancestor.id).or_insert_with(|| (ancestor.clone(), Vec::new()));
-        rows.push(MovedRow { old: last.map(|(_, row)| row), new });
-        Ok(())
+        let rows = match self.moved.entry(ancestor.id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(MovedRows::new(self.table, ancestor.clone(), &self.moved_space)?),
+        };
+        rows.push(last.as_ref().map(|(_, row)| &row[..]), &new)
     }
 }

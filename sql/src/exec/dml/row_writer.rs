@@ -260,8 +260,11 @@ impl RowWriter {
             }
         }
         // Pruning the pending constraint checks, to limit their memory, reads the table and cannot see buffered rows.
-        // So inserted rows are written first, and nothing is pruned while moved rows are buffered.
-        if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
+        // So inserted rows are written first, and while moved rows are buffered, the checks spill instead.
+        if self.pending_checks.needs_pruning() {
+            if self.moved.bytes > 0 {
+                return self.pending_checks.postpone(context);
+            }
             self.inserted.write(table, transaction).await?;
             Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
         }

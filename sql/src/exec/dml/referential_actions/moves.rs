@@ -2,22 +2,26 @@
 //!
 //! As for an UPDATE of the partitioned table, a move is a delete and an insert, with their row triggers. Referential
 //! actions cascade in rounds. The inserts of a round follow all its deletes, so a row may take the key of another row
-//! that moves away in the same round.
+//! that moves away in the same round. Meanwhile the rows are spooled.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::TriggerContext;
+use crate::cancel::yield_now;
 use crate::catalog::{Catalog, Link, Table};
 use crate::error::Error;
 use crate::exec::context::StatementContext;
 use crate::exec::dml::integrity::PendingConstraintChecks;
+use crate::exec::dml::parent_keys::spill_space;
 use crate::exec::dml::row_writer::{KeyCheck, RowWriter};
 use crate::exec::dml::triggers::Triggers;
+use crate::exec::rows::BATCH_ROWS;
+use crate::exec::spill::{Sorter, Spool, SpoolSpace};
 use crate::logical::expression::Scope;
+use crate::logical::query::SortKey;
 use crate::parse::ddl::TriggerEvent;
 use crate::storage::Transaction;
-use crate::value::Row;
+use crate::value::{Row, Value};
 
 /// The partitioned table that a partition's foreign key was declared on; `None` if the key is not inherited.
 pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Option<&'c Arc<Table>> {
@@ -29,25 +33,30 @@ pub(super) fn declaring_ancestor<'c>(link: Link<'_>, catalog: &'c Catalog) -> Op
     found
 }
 
-pub(super) struct MovedRow {
-    /// The row before the move, if a trigger may need it.
-    pub(super) old: Option<Row>,
-    pub(super) new: Row,
-}
-
-/// Rows that have left their partition, in the column order of the ancestor that routes them.
+/// Rows that have left one partition, in the column order of the ancestor that routes them.
 pub(crate) struct MovedRows {
     ancestor: Arc<Table>,
-    rows: Vec<MovedRow>,
+    /// The partition's position of each column of the ancestor.
+    positions: Vec<usize>,
+    /// Each new row, followed by the row before the move if a trigger may need it.
+    rows: Spool,
+    pub(super) space: Arc<SpoolSpace>,
 }
 
 impl MovedRows {
-    /// `rows` are whole rows of the partition `from`.
-    pub(super) fn new(rows: Vec<MovedRow>, from: &Table, ancestor: Arc<Table>) -> Result<MovedRows, Error> {
-        let positions = from.positions_of(&ancestor)?;
-        let reorder = |row: Row| Vec::from_iter(positions.iter().map(|position| row[*position].clone()));
-        let rows = rows.into_iter().map(|row| MovedRow { old: row.old.map(reorder), new: reorder(row.new) }).collect();
-        Ok(MovedRows { ancestor, rows })
+    pub(super) fn new(from: &Table, ancestor: Arc<Table>, space: &Arc<SpoolSpace>) -> Result<MovedRows, Error> {
+        Ok(MovedRows {
+            positions: from.positions_of(&ancestor)?,
+            ancestor,
+            rows: Spool::new(space),
+            space: space.clone(),
+        })
+    }
+
+    /// Adds a whole row of the partition.
+    pub(super) fn push(&mut self, old: Option<&[Value]>, new: &[Value]) -> Result<(), Error> {
+        let versions = std::iter::once(new).chain(old);
+        self.rows.push(versions.flat_map(|row| self.positions.iter().map(|position| row[*position].clone())).collect())
     }
 
     /// Inserts the rows into their new partitions. Returns the checks that this requires, by partition id.
@@ -61,19 +70,34 @@ impl MovedRows {
         let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
         // The transition tables of the ancestor show a move as an update.
         let statement_triggers = Triggers::of(&target, &[TriggerEvent::Update], context);
-        let mut by_leaf: BTreeMap<usize, Vec<MovedRow>> = BTreeMap::new();
-        for row in self.rows {
-            target.check_partition(&Scope::of(context), &row.new)?;
-            by_leaf.entry(routing.tree.route(&Scope::of(context), &row.new)?).or_default().push(row);
+        let (width, space) = (self.positions.len(), spill_space(context));
+        let (mut rows, mut by_leaf) = (self.rows.into_reader(), Sorter::new(vec![SortKey::ascending(0)]));
+        while let Some(batch) = rows.next_batch()? {
+            for mut row in batch {
+                target.check_partition(&Scope::of(context), &row[..width])?;
+                row.insert(0, Value::Int64(routing.tree.route(&Scope::of(context), &row[..width])? as i64));
+                by_leaf.push(row, &space)?;
+            }
+            yield_now().await;
         }
-        let mut pending_checks = Vec::new();
-        for (leaf, rows) in by_leaf {
-            let leaf = context.binder().leaf_target(routing, leaf)?;
+        drop(rows);
+        let (mut by_leaf, mut pending_checks) = (by_leaf.finish()?, Vec::new());
+        let leaf_of = |row: &Row| row[0].as_i64();
+        while let Some(number) = by_leaf.peek().and_then(leaf_of) {
+            let leaf = context.binder().leaf_target(routing, number as usize)?;
             let triggers = Triggers::of(&leaf.target, &[TriggerEvent::Insert], context);
             let mut writer = RowWriter::new(leaf.target.clone(), KeyCheck::Statement);
             writer.check_all_keys();
-            for MovedRow { old, new } in rows {
-                let mut row = leaf.to_leaf(new);
+            let mut count = 0_usize;
+            while by_leaf.peek().and_then(leaf_of) == Some(number)
+                && let Some(mut sorted) = by_leaf.next_row()?
+            {
+                count += 1;
+                if count.is_multiple_of(BATCH_ROWS) {
+                    yield_now().await;
+                }
+                let old = Some(sorted.split_off(1 + width)).filter(|old| !old.is_empty());
+                let mut row = leaf.to_leaf(sorted.split_off(1));
                 if let Some((triggers, (run, _))) = triggers.as_ref().zip(firing.as_ref())
                     && !triggers.before_row(None, Some(&mut row), run, transaction).await?
                 {
@@ -90,7 +114,7 @@ impl MovedRows {
                 }
             }
             pending_checks.push((leaf.target.table.id, writer.flush(transaction).await?));
-            crate::cancel::yield_now().await;
+            yield_now().await;
         }
         // Requeue the AFTER STATEMENT triggers behind the row triggers of the inserts.
         if let Some((mut triggers, (run, queue))) = statement_triggers.zip(firing) {
