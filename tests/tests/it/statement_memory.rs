@@ -431,3 +431,89 @@ async fn a_routine_loops_over_more_rows_than_fit_in_memory() {
     assert_eq!(outcomes, [(None, 3000), (None, 3000), (None, 3000)]);
     grid.finish().await;
 }
+
+async fn start_with_little_memory() -> Grid {
+    let config = "memory_limit = '128MiB'".to_owned();
+    Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config, ..Options::default() }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_compares_with_more_subquery_rows_than_fit_in_memory() {
+    let grid = start_with_little_memory().await;
+    let mut session = grid.session(1);
+    let table = "CREATE TABLE t (id int PRIMARY KEY, v text);
+        INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 3000) i";
+    session.batch(table).await.unwrap();
+    // 150 MB, with the values of every third row.
+    let wide = "repeat(v, 200) NOT IN (SELECT repeat(md5((3 * i)::text), 200) FROM generate_series(1, 24000) i)";
+    session.batch(&format!("DELETE FROM t WHERE {wide}")).await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t WHERE id % 3 = 0").await.unwrap(), 1000);
+    // The replicas could check this condition if the list were short.
+    session.batch("DELETE FROM t WHERE id NOT IN (SELECT 2 * i FROM generate_series(1, 600000) i)").await.unwrap();
+    assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 500);
+    grid.finish().await;
+}
+
+/// Each case writes less than `transaction_memory`, while a temporary table takes 40% of `memory_limit`.
+#[tokio::test(flavor = "multi_thread")]
+async fn savepoints_and_retries_are_given_up_before_their_writes_exhaust_the_memory() {
+    let grid = start_with_little_memory().await;
+    let insert =
+        |rows: u32| format!("INSERT INTO t SELECT i, repeat(md5(i::text), 300) FROM generate_series(1, {rows}) i");
+    let (small, large) = (insert(1500), insert(6200));
+    let handled = |rest: &str| format!("DO $$ BEGIN {large}; {rest} EXCEPTION WHEN division_by_zero THEN NULL; END $$");
+    let (mut outcomes, mut expected) = (Vec::new(), Vec::new());
+    for (statements, code, rows) in [
+        (format!("BEGIN ISOLATION LEVEL READ COMMITTED; {large}; COMMIT"), "none", 6200),
+        (format!("BEGIN; SAVEPOINT s; {large}; COMMIT"), "none", 6200),
+        (format!("BEGIN; SAVEPOINT s; {large}; ROLLBACK TO s; COMMIT"), "54000", 0),
+        (
+            format!(
+                "BEGIN; SAVEPOINT s; {large}; SAVEPOINT later; DELETE FROM t WHERE id = 1; ROLLBACK TO later; COMMIT"
+            ),
+            "none",
+            6200,
+        ),
+        (format!("BEGIN; SAVEPOINT s; {small}; ROLLBACK TO s; COMMIT"), "none", 0),
+        (handled(""), "none", 6200),
+        (handled("PERFORM 1 / 0;"), "54000", 0),
+    ] {
+        let mut session = grid.session(1);
+        let tables = "DROP TABLE IF EXISTS t; CREATE TABLE t (id int PRIMARY KEY, v text);
+            CREATE TEMP TABLE ballast AS SELECT repeat(md5(i::text), 300) FROM generate_series(1, 5600) i";
+        session.batch(tables).await.unwrap();
+        let failure = session.client().await.unwrap().batch_execute(&statements).await.err();
+        session.batch("ROLLBACK; DROP TABLE ballast").await.unwrap();
+        let given = failure.map_or("none".to_owned(), |error| error.code().unwrap().code().to_owned());
+        outcomes.push((given, session.number("SELECT count(*) FROM t").await.unwrap()));
+        expected.push((code.to_owned(), rows));
+    }
+    assert_eq!(outcomes, expected);
+    grid.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_changes_and_their_cascades_take_more_rows_than_fit_in_memory() {
+    let grid = start_with_little_memory().await;
+    let mut session = grid.session(1);
+    let partitions = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1);
+        CREATE TABLE t (n int REFERENCES parent ON UPDATE CASCADE, v text) PARTITION BY LIST (n);
+        CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
+        INSERT INTO t SELECT 1, repeat(md5(i::text), 400) FROM generate_series(1, 10000) i; ANALYZE t1";
+    let references = "CREATE TABLE parent (id text PRIMARY KEY);
+        INSERT INTO parent VALUES (repeat('a', 1500)), (repeat('b', 1500));
+        CREATE TABLE t (id int PRIMARY KEY, v text REFERENCES parent);
+        INSERT INTO t SELECT i, repeat('a', 1500) FROM generate_series(1, 80000) i";
+    let mut outcomes = Vec::new();
+    for (setup, change, changed) in [
+        (partitions, "UPDATE parent SET id = 2", "t2"),
+        (references, "UPDATE t SET id = -id, v = repeat('b', 1500 + 0 * id)", "t WHERE id < 0"),
+    ] {
+        session.batch("DROP TABLE IF EXISTS t, parent").await.unwrap();
+        session.batch(setup).await.unwrap();
+        let failure = session.batch(change).await.err().map(|it| it.to_string());
+        outcomes.push((failure, session.number(&format!("SELECT count(*) FROM {changed}")).await.unwrap()));
+    }
+    assert_eq!(outcomes, [(None, 10_000), (None, 80_000)]);
+    grid.finish().await;
+}
