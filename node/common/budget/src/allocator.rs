@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use crate::account::Charge;
-use crate::purge::note_freed;
+use crate::purge::{before_allocating, note_freed};
 use crate::thread_cache::{self, CachingAllocator};
 
 /// A block of at least this size is large.
@@ -160,6 +160,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
             if layout.size() < LARGE {
                 return count(CachingAllocator.alloc(layout), layout.size().cast_signed());
             }
+            before_allocating(layout.size());
             let whole = with_owner(layout.size(), layout.align());
             charge(whole.map_or(std::ptr::null_mut(), |whole| CachingAllocator.alloc(whole)), layout.size())
         }
@@ -172,6 +173,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
             if layout.size() < LARGE {
                 return count(CachingAllocator.alloc_zeroed(layout), layout.size().cast_signed());
             }
+            before_allocating(layout.size());
             let whole = with_owner(layout.size(), layout.align());
             charge(whole.map_or(std::ptr::null_mut(), |whole| CachingAllocator.alloc_zeroed(whole)), layout.size())
         }
@@ -208,6 +210,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
                 );
             }
             let Some(whole) = with_owner(new_size, align) else { return std::ptr::null_mut() };
+            before_allocating(if new_size > size { new_size } else { 0 });
             let before = (size >= LARGE).then(|| owner(block, size));
             let old = Layout::from_size_align_unchecked(size + before.map_or(0, |_| size_of::<Charge>()), align);
             let moved = CachingAllocator.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });

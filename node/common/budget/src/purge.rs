@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The process's size is checked whenever [`FREED_MAX`] bytes have been freed in blocks of at least this size.
 const HUGE: usize = 512 << 10;
 const FREED_MAX: usize = 128 << 20;
+/// It is also checked before a block of this size is allocated, which the freed pieces may be too small for.
+const CHECKED_ALLOCATION: usize = 64 << 20;
 
 /// Makes mimalloc return freed memory after a second, also in pieces smaller than a huge page. To be called before the
 /// process starts threads.
@@ -35,6 +37,14 @@ pub(crate) fn note_freed(size: usize) {
     }
 }
 
+/// Called before a block of `size` bytes is allocated.
+#[inline]
+pub(crate) fn before_allocating(size: usize) {
+    if size >= CHECKED_ALLOCATION {
+        purge_near_limit(size);
+    }
+}
+
 #[cold]
 fn purge_near_limit(last_size: usize) {
     if is_near_limit(anonymous_bytes(), last_size, crate::limit()) {
@@ -44,9 +54,10 @@ fn purge_near_limit(last_size: usize) {
 }
 
 /// Whether the process could pass its limit before the next check. The next block may be twice as large as the last.
+/// A process without a limit does not know what it may keep.
 fn is_near_limit(anonymous_bytes: Option<usize>, last_size: usize, limit: usize) -> bool {
     let growth = last_size.saturating_mul(4).saturating_add(2 * FREED_MAX);
-    anonymous_bytes.is_none_or(|bytes| bytes.saturating_add(growth) > limit)
+    limit == usize::MAX || anonymous_bytes.is_none_or(|bytes| bytes.saturating_add(growth) > limit)
 }
 
 /// The resident memory of the process without its files; `None` if the system does not tell.
@@ -64,11 +75,12 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn only_a_process_near_its_limit_or_of_unknown_size_is_purged() {
+    fn only_a_process_near_its_limit_or_with_an_unknown_size_or_limit_is_purged() {
         assert!(!is_near_limit(Some(500 * MIB), 4 * MIB, 1024 * MIB));
         assert!(is_near_limit(Some(800 * MIB), 4 * MIB, 1024 * MIB));
         assert!(is_near_limit(Some(500 * MIB), 100 * MIB, 1024 * MIB));
         assert!(is_near_limit(Some(0), MIB, 256 * MIB) && is_near_limit(None, MIB, 1024 * MIB));
+        assert!(is_near_limit(Some(0), MIB, usize::MAX));
     }
 
     #[cfg(target_os = "linux")]
