@@ -4,6 +4,7 @@
 //! is no error of the job: the manager then loads that share itself, and asks the instance again after a pause.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -29,9 +30,11 @@ pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 9;
 /// The time for one share. One that is loaded late does no harm, since the restore's position guards its writes.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// An instance that has failed gets no share for this long. The pause grows with each further failure in a row, because
-/// an instance may be unable to read the location at all.
+/// an instance may be unable to read the location at all. All loaders wait for a share that hangs, so the pause is also
+/// at least [`PAUSE_PER_DELAY`] times what the share took.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const PAUSE_GROWTH: u32 = 4;
+const PAUSE_PER_DELAY: u32 = 20;
 const PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// The instances whose last share has failed, each with the time of that failure and its pause.
@@ -39,16 +42,22 @@ const PAUSE_MAX: Duration = Duration::from_hours(1);
 struct Failures(BTreeMap<u32, (Instant, Duration)>);
 
 impl Failures {
-    fn record(&mut self, instance: u32, has_failed: bool, now: Instant) {
+    fn record(&mut self, instance: u32, has_failed: bool, during: Range<Instant>) {
         let last = self.0.remove(&instance);
         if has_failed {
-            let pause = last.map_or(FIRST_PAUSE, |(_, pause)| PAUSE_MAX.min(pause * PAUSE_GROWTH));
-            self.0.insert(instance, (now, pause));
+            let pause = last.map_or(FIRST_PAUSE, |(_, pause)| pause * PAUSE_GROWTH);
+            let pause = pause.max((during.end - during.start) * PAUSE_PER_DELAY);
+            self.0.insert(instance, (during.end, pause.min(PAUSE_MAX)));
         }
     }
 
-    fn is_paused(&self, instance: u32, now: Instant) -> bool {
-        self.0.get(&instance).is_some_and(|(failed_at, pause)| now < *failed_at + *pause)
+    /// The `leaders` that are not paused. The `manager` stands in for the others as far as two loaders remain, because
+    /// with fewer the restore would stop asking for good.
+    fn loaders(&self, leaders: BTreeSet<u32>, manager: u32, now: Instant) -> Vec<u32> {
+        let is_paused = |instance: &u32| self.0.get(instance).is_some_and(|(at, pause)| now < *at + *pause);
+        let mut loaders = Vec::from_iter(leaders.iter().copied().filter(|instance| !is_paused(instance)));
+        loaders.resize(loaders.len().max(leaders.len().min(2)), manager);
+        loaders
     }
 }
 
@@ -111,13 +120,14 @@ impl<'a> LeaderLoads<'a> {
 impl Loaders for LeaderLoads<'_> {
     fn instances(&self) -> Vec<u32> {
         let leaders = if (self.is_throttled)() { BTreeSet::new() } else { self.database.restore_leaders() };
-        let (failures, now) = (self.failures.lock(), Instant::now());
-        leaders.into_iter().filter(|instance| !failures.is_paused(*instance, now)).collect()
+        let manager = self.database.router().peers().identity().instance;
+        self.failures.lock().loaders(leaders, manager, Instant::now())
     }
 
     async fn load(&self, instance: u32, share: &Share) -> bool {
+        let began = Instant::now();
         let loaded = self.request_load(instance, share).await;
-        self.failures.lock().record(instance, loaded.is_err(), Instant::now());
+        self.failures.lock().record(instance, loaded.is_err(), began..Instant::now());
         let Err(error) = loaded else { return true };
         let (database, why) = (self.name, error.to_string());
         tracing::info!(database, instance, ?why, "an instance cannot load its share of a restore; the manager will");
@@ -166,16 +176,18 @@ mod tests {
     #[test]
     fn an_instance_gets_shares_again_after_a_pause_that_grows_until_it_succeeds() {
         let (mut failures, mut now) = (Failures::default(), Instant::now());
-        for (has_failed, seconds) in [(true, 5), (true, 20), (true, 80), (false, 0), (true, 5)] {
-            failures.record(7, has_failed, now);
-            assert!(!failures.is_paused(8, now));
-            let began = now;
-            while failures.is_paused(7, now) {
+        let failing = |seconds| (true, seconds);
+        let shares = [failing(0), failing(0), failing(0), (false, 9), failing(0), failing(60), failing(0)];
+        for ((has_failed, took), wanted) in shares.into_iter().zip([5, 20, 80, 0, 5, 1200, 3600]) {
+            let ended = now + Duration::from_secs(took);
+            failures.record(7, has_failed, now..ended);
+            now = ended;
+            while failures.loaders([7, 8, 9].into(), 1, now) == [8, 9] {
+                assert_eq!(failures.loaders([7, 8].into(), 1, now), [8, 1]);
                 now += Duration::from_secs(1);
             }
-            assert_eq!((now - began).as_secs(), seconds);
+            assert_eq!(((now - ended).as_secs(), failures.loaders([7, 8].into(), 1, now)), (wanted, vec![7, 8]));
         }
-        (0..100).for_each(|_| failures.record(7, true, now));
-        assert!(!failures.is_paused(7, now + PAUSE_MAX));
+        assert!(failures.loaders(BTreeSet::new(), 1, now).is_empty());
     }
 }
