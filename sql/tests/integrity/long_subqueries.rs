@@ -147,6 +147,17 @@ fn the_result_is_on_disk_and_an_array_still_has_a_limit() {
 }
 
 #[test]
+fn combined_lists_of_keys_have_the_same_limit_on_disk() {
+    for work_memory in [64 << 20, 8 << 10] {
+        let session = &mut session_with_memory(MemoryDatabase::new(), scratch(), Arc::new(YieldingTimer), work_memory);
+        block_on(run(session, TABLES)).unwrap();
+        let constants = Vec::from_iter((0..1000).map(|number| number.to_string())).join(", ");
+        let sql = format!("SELECT FROM pairs WHERE x IN ({constants}) AND y IN (SELECT k FROM b) AND z = 1 FOR SHARE");
+        assert_eq!(block_on(run(session, &sql)).unwrap_err().code, SqlState::PROGRAM_LIMIT_EXCEEDED);
+    }
+}
+
+#[test]
 fn a_result_in_memory_is_converted_only_once() {
     let session = &mut session_with_memory(MemoryDatabase::new(), scratch(), Arc::new(YieldingTimer), 64 << 20);
     let mut time = |ty: &str| {

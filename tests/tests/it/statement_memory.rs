@@ -454,6 +454,22 @@ async fn a_change_compares_with_more_subquery_rows_than_fit_in_memory() {
     grid.finish().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spilled_list_of_index_keys_locks_only_the_matching_rows() {
+    let grid = start_with_little_memory().await;
+    let (mut holder, mut session) = (grid.session(1), grid.session(1));
+    let table = "CREATE TABLE t (id int PRIMARY KEY, k int); CREATE INDEX ON t (k);
+        INSERT INTO t SELECT i, i FROM generate_series(1, 3000) i; ANALYZE t";
+    session.batch(table).await.unwrap();
+    holder.batch("BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE").await.unwrap();
+    session.batch("BEGIN ISOLATION LEVEL SERIALIZABLE").await.unwrap();
+    let even = "SELECT id FROM t WHERE k IN (SELECT 2 * generate_series(1, 600000)) FOR UPDATE NOWAIT";
+    assert_eq!(session.rows(even).await.unwrap().len(), 1500);
+    holder.batch("COMMIT").await.unwrap();
+    session.batch("COMMIT").await.unwrap();
+    grid.finish().await;
+}
+
 /// Each case writes less than `transaction_memory`, while a temporary table takes 40% of `memory_limit`.
 #[tokio::test(flavor = "multi_thread")]
 async fn savepoints_and_retries_are_given_up_before_their_writes_exhaust_the_memory() {

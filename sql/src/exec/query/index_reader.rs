@@ -188,7 +188,8 @@ impl IndexReader {
         // Rows that are likely to fail the filter are not locked before it is checked. Below SERIALIZABLE that holds
         // for all rows, because only those that match in the statement's snapshot may be waited for.
         let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison && path.skipped == 0)
-            && frame.context.settings.isolation() == Isolation::Serializable;
+            && frame.context.settings.isolation() == Isolation::Serializable
+            && !paths.iter().any(|path| path.has_spilled_list(scope));
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));

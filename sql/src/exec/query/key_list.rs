@@ -122,12 +122,13 @@ fn spilled_keys(
     for (part, column) in columns.iter().enumerate().skip(part + 1) {
         suffixes = extended(&suffixes, &encoded(table, part, &column.eval(&scope)?.ok_or_else(too_many_keys)?)?)?;
     }
-    if prefixes.len().saturating_mul(suffixes.len()) > KEYS_MAX {
-        return Err(too_many_keys());
-    }
     let KeyValues::Array(list) = &columns[part] else { return Err(Error::internal("a short list has spilled")) };
     let (list, mut sorter) = (list.value(&scope, &[])?, Sorter::new(vec![SortKey::ascending(0)]));
-    for batch in list.datum::<SpilledList>()?.batches() {
+    let (list, combinations) = (list.datum::<SpilledList>()?, prefixes.len().saturating_mul(suffixes.len()));
+    if combinations > 1 && combinations.saturating_mul(list.count()) > KEYS_MAX {
+        return Err(too_many_keys());
+    }
+    for batch in list.batches() {
         for value in encoded(table, part, &batch?)? {
             for (prefix, suffix) in prefixes.iter().flat_map(|prefix| suffixes.iter().map(move |it| (prefix, it))) {
                 sorter.push(vec![Value::bytes(&[&prefix[..], &value, suffix].concat()[..])], frame)?;
