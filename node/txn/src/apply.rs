@@ -6,7 +6,7 @@
 //!
 //! A short command can delete gigabytes, so large replaced versions may reach `history` ahead of their batch. Such an
 //! entry is always a copy of the version in `rows`. It is harmless even if the command is lost: readers look only for
-//! older versions there, and the next write of the key overwrites it.
+//! older versions there.
 //!
 //! Any error is a [`FatalError`]: the replica can no longer be trusted, and must not apply or serve anything.
 
