@@ -154,6 +154,8 @@ fn combined_lists_of_keys_have_the_same_limit_on_disk() {
         let constants = Vec::from_iter((0..1000).map(|number| number.to_string())).join(", ");
         let sql = format!("SELECT FROM pairs WHERE x IN ({constants}) AND y IN (SELECT k FROM b) AND z = 1 FOR SHARE");
         assert_eq!(block_on(run(session, &sql)).unwrap_err().code, SqlState::PROGRAM_LIMIT_EXCEEDED);
+        let repeated = sql.replace("SELECT k FROM b", "SELECT k % 8 + 1 FROM b");
+        assert_eq!(block_on(run(session, &repeated)).unwrap().len(), 2);
     }
 }
 

@@ -455,7 +455,7 @@ async fn a_change_compares_with_more_subquery_rows_than_fit_in_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_spilled_list_of_index_keys_locks_only_the_matching_rows() {
+async fn a_list_that_is_too_long_for_index_ranges_locks_only_the_matching_rows() {
     let grid = start_with_little_memory().await;
     let (mut holder, mut session) = (grid.session(1), grid.session(1));
     let table = "CREATE TABLE t (id int PRIMARY KEY, k int); CREATE INDEX ON t (k);
@@ -463,8 +463,11 @@ async fn a_spilled_list_of_index_keys_locks_only_the_matching_rows() {
     session.batch(table).await.unwrap();
     holder.batch("BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE").await.unwrap();
     session.batch("BEGIN ISOLATION LEVEL SERIALIZABLE").await.unwrap();
-    let even = "SELECT id FROM t WHERE k IN (SELECT 2 * generate_series(1, 600000)) FOR UPDATE NOWAIT";
-    assert_eq!(session.rows(even).await.unwrap().len(), 1500);
+    // The first list stays in memory, and the second spills.
+    for length in [100_001, 600_000] {
+        let even = format!("SELECT id FROM t WHERE k IN (SELECT 2 * generate_series(1, {length})) FOR UPDATE NOWAIT");
+        assert_eq!(session.rows(&even).await.unwrap().len(), 1500);
+    }
     holder.batch("COMMIT").await.unwrap();
     session.batch("COMMIT").await.unwrap();
     grid.finish().await;

@@ -74,11 +74,6 @@ impl SpilledList {
         (&**datum as &dyn Any).downcast_ref()
     }
 
-    /// The number of elements.
-    pub fn count(&self) -> usize {
-        self.file.count()
-    }
-
     /// All elements, in batches.
     pub fn batches(&self) -> impl Iterator<Item = Result<Vec<Value>, Error>> {
         let mut position = 0;

@@ -74,7 +74,7 @@ impl IndexPath {
             .chain(self.pattern.iter().map(|(value, _)| value));
         let mut values = self.equal.iter().flatten().flat_map(KeyValues::expressions).chain(bounds);
         let known = !self.is_row_comparison && self.skipped == 0 && !values.any(Expr::needs_execution);
-        let spans = known.then(|| self.spans(table, &Scope::of(context)))?.ok()?;
+        let (spans, _) = known.then(|| self.spans(table, &Scope::of(context)))?.ok()?;
         let prefix: [u8; STORAGE_ID_LENGTH] = key::storage_prefix(self.bound.index.storage_id);
         let keys = quantiles.iter().map(|quantile| Bytes::from([&prefix, &quantile[..]].concat()));
         Some((keys.filter(|key| spans.iter().any(|span| span.range.contains(key))).count(), quantiles.len()))

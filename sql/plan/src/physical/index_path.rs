@@ -292,16 +292,18 @@ impl IndexPath {
         lists.any(|values| matches!(values, KeyValues::Array(array) if is_spilled(array)))
     }
 
-    /// The ranges to read, in the order of the index. A [`SkipScan`] has none beforehand.
-    pub fn spans(&self, table: &Table, scope: &Scope<'_>) -> Result<Vec<Span>, Error> {
+    /// The ranges to read, in the order of the index, and whether all lists narrow them. A list that is too long does
+    /// not. A [`SkipScan`] has no ranges beforehand.
+    pub fn spans(&self, table: &Table, scope: &Scope<'_>) -> Result<(Vec<Span>, bool), Error> {
         if self.skipped > 0 {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), false));
         }
-        let index = &self.bound.index;
+        let (index, mut uses_all_lists) = (&self.bound.index, true);
         let mut beginnings = vec![Row::new()];
         for part in &self.equal {
             let values = part.as_ref().map_or(Ok(Some(vec![Value::Null])), |values| values.eval(scope))?;
             let Some(values) = values.filter(|it| beginnings.len().saturating_mul(it.len()) <= SPANS_MAX) else {
+                uses_all_lists = false;
                 break;
             };
             let longer = |before: &Row, value: &Value| before.iter().chain([value]).cloned().collect();
@@ -327,7 +329,7 @@ impl IndexPath {
             spans.extend((!span.range.is_empty()).then_some(span));
         }
         Span::sort_and_dedup(&mut spans);
-        Ok(spans)
+        Ok((spans, uses_all_lists))
     }
 
     /// The keys with `prefix` whose next `parts` are within the bounds.

@@ -171,11 +171,12 @@ impl IndexReader {
             Path::Keys(_) | Path::Range(_) => return Err(Error::internal("an access path has no index")),
         };
         let (mut spans, mut searches, short) = (Vec::new(), Vec::new(), paths.iter().all(|path| path.short));
+        let mut uses_all_lists = false;
         for path in paths {
             match path.term_query(scope)? {
                 Some(query) => searches.push(TermSearch::new(query, Placement::of_all(&access.table))),
-                None if spans.is_empty() => spans = path.spans(&access.table, scope)?,
-                None => spans.extend(path.spans(&access.table, scope)?),
+                None if spans.is_empty() => (spans, uses_all_lists) = path.spans(&access.table, scope)?,
+                None => spans.extend(path.spans(&access.table, scope)?.0),
             }
         }
         let skip_scan = match &access.path {
@@ -187,9 +188,8 @@ impl IndexReader {
         }
         // Rows that are likely to fail the filter are not locked before it is checked. Below SERIALIZABLE that holds
         // for all rows, because only those that match in the statement's snapshot may be waited for.
-        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison && path.skipped == 0)
-            && frame.context.settings.isolation() == Isolation::Serializable
-            && !paths.iter().any(|path| path.has_spilled_list(scope));
+        let is_exact = matches!(&access.path, Path::Index(path) if !path.is_row_comparison && uses_all_lists)
+            && frame.context.settings.isolation() == Isolation::Serializable;
         let is_single = matches!(spans[..], [Span { single: true, .. }]);
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));

@@ -1,5 +1,6 @@
 //! The keys of a lookup by primary key. If one column's values are a [`SpilledList`], the keys are sorted on disk too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -124,12 +125,16 @@ fn spilled_keys(
     }
     let KeyValues::Array(list) = &columns[part] else { return Err(Error::internal("a short list has spilled")) };
     let (list, mut sorter) = (list.value(&scope, &[])?, Sorter::new(vec![SortKey::ascending(0)]));
-    let (list, combinations) = (list.datum::<SpilledList>()?, prefixes.len().saturating_mul(suffixes.len()));
-    if combinations > 1 && combinations.saturating_mul(list.count()) > KEYS_MAX {
-        return Err(too_many_keys());
-    }
-    for batch in list.batches() {
+    let (combinations, mut distinct) = (prefixes.len().saturating_mul(suffixes.len()), BTreeSet::new());
+    for batch in list.datum::<SpilledList>()?.batches() {
         for value in encoded(table, part, &batch?)? {
+            // As in memory, the limit counts distinct values. It also bounds this set.
+            if combinations > 1 && !distinct.insert(value.clone()) {
+                continue;
+            }
+            if combinations.saturating_mul(distinct.len()) > KEYS_MAX {
+                return Err(too_many_keys());
+            }
             for (prefix, suffix) in prefixes.iter().flat_map(|prefix| suffixes.iter().map(move |it| (prefix, it))) {
                 sorter.push(vec![Value::bytes(&[&prefix[..], &value, suffix].concat()[..])], frame)?;
             }
