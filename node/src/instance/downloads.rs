@@ -37,26 +37,31 @@ const PAUSE_GROWTH: u32 = 4;
 const PAUSE_PER_DELAY: u32 = 20;
 const PAUSE_MAX: Duration = Duration::from_hours(1);
 
-/// The instances whose last share has failed, each with the time of that failure and its pause.
 #[derive(Default)]
-struct Failures(BTreeMap<u32, (Instant, Duration)>);
+struct Failures {
+    /// The instances whose last share has failed, each with the time of that failure and its pause.
+    pauses: BTreeMap<u32, (Instant, Duration)>,
+    /// The most instances that have led sets at once. There are fewer during a failover.
+    most_leaders: usize,
+}
 
 impl Failures {
     fn record(&mut self, instance: u32, has_failed: bool, during: Range<Instant>) {
-        let last = self.0.remove(&instance);
+        let last = self.pauses.remove(&instance);
         if has_failed {
             let pause = last.map_or(FIRST_PAUSE, |(_, pause)| pause * PAUSE_GROWTH);
             let pause = pause.max((during.end - during.start) * PAUSE_PER_DELAY);
-            self.0.insert(instance, (during.end, pause.min(PAUSE_MAX)));
+            self.pauses.insert(instance, (during.end, pause.min(PAUSE_MAX)));
         }
     }
 
     /// The `leaders` that are not paused. The `manager` stands in for the others as far as two loaders remain, because
     /// with fewer the restore would stop asking for good.
-    fn loaders(&self, leaders: BTreeSet<u32>, manager: u32, now: Instant) -> Vec<u32> {
-        let is_paused = |instance: &u32| self.0.get(instance).is_some_and(|(at, pause)| now < *at + *pause);
+    fn loaders(&mut self, leaders: BTreeSet<u32>, manager: u32, now: Instant) -> Vec<u32> {
+        self.most_leaders = self.most_leaders.max(leaders.len());
+        let is_paused = |instance: &u32| self.pauses.get(instance).is_some_and(|(at, pause)| now < *at + *pause);
         let mut loaders = Vec::from_iter(leaders.iter().copied().filter(|instance| !is_paused(instance)));
-        loaders.resize(loaders.len().max(leaders.len().min(2)), manager);
+        loaders.resize(loaders.len().max(self.most_leaders.min(2)), manager);
         loaders
     }
 }
@@ -119,7 +124,10 @@ impl<'a> LeaderLoads<'a> {
 #[async_trait]
 impl Loaders for LeaderLoads<'_> {
     fn instances(&self) -> Vec<u32> {
-        let leaders = if (self.is_throttled)() { BTreeSet::new() } else { self.database.restore_leaders() };
+        if (self.is_throttled)() {
+            return Vec::new();
+        }
+        let leaders = self.database.restore_leaders();
         let manager = self.database.router().peers().identity().instance;
         self.failures.lock().loaders(leaders, manager, Instant::now())
     }
@@ -188,6 +196,7 @@ mod tests {
             }
             assert_eq!(((now - ended).as_secs(), failures.loaders([7, 8].into(), 1, now)), (wanted, vec![7, 8]));
         }
-        assert!(failures.loaders(BTreeSet::new(), 1, now).is_empty());
+        assert_eq!(failures.loaders([8].into(), 1, now), [8, 1]);
+        assert_eq!(Failures::default().loaders([8].into(), 1, now), [8]);
     }
 }
