@@ -25,6 +25,11 @@ pub(super) async fn get_from_host(host: &str, address: &str, path: &str) -> anyh
 /// Restarts all instances with an HTTP port, and returns its address for each.
 pub(super) async fn listen(grid: &mut Grid) -> Vec<String> {
     let addresses = Vec::from_iter((0..grid.size()).map(|_| format!("127.0.0.1:{}", grid.port())));
+    listen_at(grid, addresses).await
+}
+
+/// As [`listen`], with an address for each instance.
+pub(super) async fn listen_at(grid: &mut Grid, addresses: Vec<String>) -> Vec<String> {
     for (number, address) in (1..).zip(&addresses) {
         grid.configure(number, "http_listen", address);
         grid.kill(number);

@@ -281,14 +281,20 @@ async fn build_under_kills(kind: &'static str) {
 }
 
 mod long {
+    use quorate_tests::ports::Ports;
+
     use super::*;
+    use crate::probes::listen_at;
 
     /// The most rows that one instance handles for a join, an index build and a restore.
     async fn largest_shares(instances: usize) -> [u64; 3] {
         let options =
             Options { instances, managers: Some(3), k: 1, replica_sets: instances as u32, ..Options::slow_elections() };
         let (mut grid, folder) = (Grid::start_with(options).await, tempfile::tempdir().unwrap());
-        let (addresses, location) = (listen(&mut grid).await, folder.path().display());
+        // The grid's own block of ports is too small.
+        let mut ports = Ports::reserve();
+        let addresses = Vec::from_iter((0..instances).map(|_| format!("127.0.0.1:{}", ports.take())));
+        let (addresses, location) = (listen_at(&mut grid, addresses).await, folder.path().display());
         // Rows that hardly compress, so that each instance gets several shares of the restore.
         let noise = vec!["md5(random()::text)"; 32].join(" || ");
         for sql in [
@@ -303,14 +309,16 @@ mod long {
         let joined = largest_share(&addresses, "quorate_pushdown_rows_total", grid.session(1).batch(JOIN)).await;
         let built =
             largest_share(&addresses, BULK_LOADED, grid.session(1).batch("CREATE INDEX ON orders (total)")).await;
-        let wanted = grid.session(1).rows(JOIN).await.unwrap();
-        grid.session(1).batch("DROP INDEX orders_total_idx").await.unwrap();
+        let digest = "SELECT count(*), sum(hashtext(note)) FROM orders";
+        let wanted = grid.session(1).rows(digest).await.unwrap();
+        // Shares have equal bytes, so only rows of one size can be compared by their number.
+        grid.session(1).batch("DROP INDEX orders_total_idx; DROP TABLE items").await.unwrap();
         take_backup(&grid, &format!("dbBackup demo -to {location}")).await;
         destroy(&grid).await;
         let restore = format!("dbRestore demo -from {location} -replicaSets {instances}");
         let restored = largest_share(&addresses, BULK_LOADED, grid.admin().must(&restore)).await;
         open(&grid).await;
-        assert_eq!(grid.session(2).rows(JOIN).await.unwrap(), wanted);
+        assert_eq!(grid.session(2).rows(digest).await.unwrap(), wanted);
         joined.1.and(built.1).unwrap();
         grid.finish().await;
         [joined.0, built.0, restored.0]
