@@ -34,13 +34,13 @@ pub trait ListFile: Send + Sync {
     /// Whether it has `value`, which is not NULL. `None` if it does not, but has a NULL.
     ///
     /// # Errors
-    /// Those of temporary files, and interrupts.
+    /// A temporary file cannot be read or written, or the statement is interrupted.
     fn has(&self, value: &Value) -> Result<Option<bool>, Error>;
 
     /// A new file with the results of `convert` for all batches.
     ///
     /// # Errors
-    /// Those of `convert` and of temporary files, and interrupts.
+    /// `convert` fails, a temporary file cannot be read or written, or the statement is interrupted.
     fn map(&self, convert: &dyn Fn(Vec<Value>) -> Result<Vec<Value>, Error>) -> Result<Box<dyn ListFile>, Error>;
 }
 
@@ -116,7 +116,7 @@ impl SpilledList {
     /// Applies a cast of arrays.
     ///
     /// # Errors
-    /// Those of the cast and of temporary files.
+    /// The cast fails for an element, or a temporary file cannot be read or written.
     pub fn cast(&self, context: &dyn EvalContext, cast: &Cast) -> Result<Value, Error> {
         self.convert(("", &cast.to, &[]), &|batch| cast.apply(context, batch))
     }
