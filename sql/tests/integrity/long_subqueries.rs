@@ -7,6 +7,7 @@ use quorate_sql::error::SqlState;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Session;
 
+use super::rows_read::analyze;
 use super::{YieldingTimer, run, scratch, session_with_memory};
 
 /// `b` has about half of the values of `a`, some of them twice. `k` is NULL in one row of each table.
@@ -147,16 +148,39 @@ fn the_result_is_on_disk_and_an_array_still_has_a_limit() {
 }
 
 #[test]
-fn combined_lists_of_keys_have_the_same_limit_on_disk() {
-    for work_memory in [64 << 20, 8 << 10] {
+fn lists_may_combine_to_any_number_of_keys() {
+    let constants = Vec::from_iter((0..1000).map(|number| number.to_string())).join(", ");
+    let (many, all) = ("SELECT g FROM generate_series(0, 2000) g WHERE random() < 2", "ARRAY(SELECT id - 1 FROM a)");
+    for work_memory in [64 << 20, 32 << 10] {
         let session = &mut session_with_memory(MemoryDatabase::new(), scratch(), Arc::new(YieldingTimer), work_memory);
         block_on(run(session, TABLES)).unwrap();
-        let constants = Vec::from_iter((0..1000).map(|number| number.to_string())).join(", ");
-        let sql = format!("SELECT FROM pairs WHERE x IN ({constants}) AND y IN (SELECT k FROM b) AND z = 1 FOR SHARE");
-        assert_eq!(block_on(run(session, &sql)).unwrap_err().code, SqlState::PROGRAM_LIMIT_EXCEEDED);
-        let repeated = sql.replace("SELECT k FROM b", "SELECT k % 8 + 1 FROM b");
-        assert_eq!(block_on(run(session, &repeated)).unwrap().len(), 2);
+        for (condition, wanted) in [
+            (format!("x IN ({constants}) AND y IN (SELECT k FROM b) AND z = 2"), 149),
+            (format!("x IN ({constants}) AND y IN ({constants}) AND z IN ({constants})"), 600),
+            (format!("x IN (1, 2) AND y IN ({many}) AND z IN ({many})"), 400),
+            (format!("x = ANY ({all}) AND y = ANY ({all}) AND z = 0"), 149),
+        ] {
+            for statement in ["SELECT y FROM pairs WHERE … FOR SHARE", "DELETE FROM pairs WHERE … RETURNING y"] {
+                block_on(run(session, "BEGIN")).unwrap();
+                let rows = block_on(run(session, &statement.replace('…', &condition))).unwrap();
+                assert_eq!(rows.len(), wanted, "{statement}, {condition:.60}");
+                block_on(run(session, "ROLLBACK")).unwrap();
+            }
+        }
     }
+}
+
+#[test]
+fn an_or_with_a_very_long_list_reads_each_row_once() {
+    let session = &mut session_with_memory(MemoryDatabase::new(), scratch(), Arc::new(YieldingTimer), 64 << 20);
+    block_on(run(session, TABLES)).unwrap();
+    let mut rows_read = |last: u32| {
+        let sql = format!("SELECT s FROM a WHERE k = ANY (ARRAY(SELECT generate_series(591, {last}))) OR id = 1");
+        assert_eq!(block_on(run(session, &sql)).unwrap().len(), 11);
+        block_on(analyze(session, &sql)).0
+    };
+    assert!(rows_read(600) < 30);
+    assert_eq!(rows_read(110_000), 600);
 }
 
 #[test]

@@ -129,7 +129,7 @@ async fn a_session_keeps_at_most_10000_statements_and_1000_portals() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_list_names_any_number_of_keys_and_several_combine_to_at_most_100000() {
+async fn lists_name_any_number_of_keys() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     let table = "CREATE TABLE t (a int, b int, PRIMARY KEY (a, b)); INSERT INTO t VALUES (1, 1), (100001, 1)";
@@ -137,7 +137,7 @@ async fn one_list_names_any_number_of_keys_and_several_combine_to_at_most_100000
     let list = |count: u32| (1..=count).map(|n| n.to_string()).collect::<Vec<_>>().join(", ");
     let rows = |a: u32, b: u32| format!("FROM t WHERE a IN ({}) AND b IN ({})", list(a), list(b));
     assert_eq!(session.number(&format!("SELECT count(*) {}", rows(1000, 100))).await.unwrap(), 1);
-    assert_eq!(session.refused(&format!("SELECT count(*) {}", rows(1001, 100))).await, "54000");
+    assert_eq!(session.number(&format!("SELECT count(*) {}", rows(5000, 5000))).await.unwrap(), 1);
     session.batch(&format!("DELETE {}", rows(100_001, 1))).await.unwrap();
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 0);
     session.batch("CREATE TABLE wide (a text, b int, PRIMARY KEY (a, b))").await.unwrap();

@@ -31,7 +31,7 @@ use crate::types::Type;
 use crate::value::{Row, Value};
 
 /// Most ranges that lists of values may multiply to; beyond it the parts before them bound the entries alone.
-const SPANS_MAX: usize = 100_000;
+pub(crate) const SPANS_MAX: usize = 100_000;
 
 /// Without statistics, a longer list of values is not expected to match more rows: the table is probably larger.
 pub(crate) const LIST_LENGTH_MAX: f64 = 3.0;
@@ -285,11 +285,17 @@ impl IndexPath {
         backwards.map_or((0, false), |backwards| (ordered, backwards))
     }
 
-    /// Whether a list of its values is on disk, and so does not narrow its ranges.
-    pub fn has_spilled_list(&self, scope: &Scope<'_>) -> bool {
-        let is_spilled = |array: &Expr| array.value(scope, &[]).is_ok_and(|it| SpilledList::of(&it).is_some());
+    /// Whether a list of its values is on disk or too long, and so does not narrow its ranges.
+    pub fn has_long_list(&self, scope: &Scope<'_>) -> bool {
+        let is_long = |list: &Value| match list {
+            Value::Array(array) => array.values().len() > SPANS_MAX,
+            list => SpilledList::of(list).is_some(),
+        };
         let mut lists = self.equal.iter().flatten().chain(self.search.iter().map(SearchCondition::values));
-        lists.any(|values| matches!(values, KeyValues::Array(array) if is_spilled(array)))
+        lists.any(|values| match values {
+            KeyValues::Array(array) => array.value(scope, &[]).is_ok_and(|list| is_long(&list)),
+            values => values.expressions().len() > SPANS_MAX,
+        })
     }
 
     /// The ranges to read, in the order of the index, and whether all lists narrow them. A list that is too long does

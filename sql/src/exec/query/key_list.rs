@@ -1,15 +1,13 @@
 //! The keys of a lookup by primary key. If one column's values are a [`SpilledList`], the keys are sorted on disk too.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::Frame;
 use super::reader::KEYS_AT_ONCE;
-use super::source::KEYS_MAX;
 use crate::catalog::Table;
-use crate::error::{Error, SqlState};
+use crate::error::Error;
 use crate::exec::spill::{SortedRows, Sorter};
 use crate::key;
 use crate::logical::conditions::KeyValues;
@@ -73,7 +71,8 @@ fn is_out_of_range(table: &Table, part: usize, value: &Value) -> bool {
     }
 }
 
-/// The keys formed by all combinations of the key columns' values.
+/// The keys formed by all combinations of the key columns' values. The planner has made sure that they are few, or that
+/// only one column has several values.
 pub(super) fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<KeyList, Error> {
     let scope = frame.scope();
     let table = &access.table;
@@ -121,20 +120,13 @@ fn spilled_keys(
     let scope = frame.scope();
     let mut suffixes = vec![Vec::new()];
     for (part, column) in columns.iter().enumerate().skip(part + 1) {
-        suffixes = extended(&suffixes, &encoded(table, part, &column.eval(&scope)?.ok_or_else(too_many_keys)?)?)?;
+        let values = column.eval(&scope)?.ok_or_else(|| Error::internal("two lists of one key have spilled"))?;
+        suffixes = extended(&suffixes, &encoded(table, part, &values)?)?;
     }
     let KeyValues::Array(list) = &columns[part] else { return Err(Error::internal("a short list has spilled")) };
     let (list, mut sorter) = (list.value(&scope, &[])?, Sorter::new(vec![SortKey::ascending(0)]));
-    let (combinations, mut distinct) = (prefixes.len().saturating_mul(suffixes.len()), BTreeSet::new());
     for batch in list.datum::<SpilledList>()?.batches() {
         for value in encoded(table, part, &batch?)? {
-            // As in memory, the limit counts distinct values. It also bounds this set.
-            if combinations > 1 && !distinct.insert(value.clone()) {
-                continue;
-            }
-            if combinations.saturating_mul(distinct.len()) > KEYS_MAX {
-                return Err(too_many_keys());
-            }
             for (prefix, suffix) in prefixes.iter().flat_map(|prefix| suffixes.iter().map(move |it| (prefix, it))) {
                 sorter.push(vec![Value::bytes(&[&prefix[..], &value, suffix].concat()[..])], frame)?;
             }
@@ -159,16 +151,7 @@ fn encoded(table: &Table, part: usize, values: &[Value]) -> Result<Vec<Vec<u8>>,
 
 /// Each of `prefixes` followed by each of `values`.
 fn extended(prefixes: &[Vec<u8>], values: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Error> {
-    if prefixes.len().saturating_mul(values.len()) > KEYS_MAX.max(prefixes.len()).max(values.len()) {
-        return Err(too_many_keys());
-    }
     let bytes = |parts: &[Vec<u8>]| parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
     quorate_budget::admit(bytes(prefixes) * values.len() + bytes(values) * prefixes.len())?;
     Ok(prefixes.iter().flat_map(|prefix| values.iter().map(move |value| [&prefix[..], value].concat())).collect())
-}
-
-fn too_many_keys() -> Error {
-    let message = format!("the lists of a statement can combine to at most {KEYS_MAX} keys");
-    let hint = "Shorten the lists, or join the table with one of them.";
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint)
 }

@@ -33,9 +33,6 @@ use crate::storage::{LockStrength, Pages, Placement, ReadMode, RowLock, Scan, St
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
 
-/// The most keys that a lookup may form by combining the values of its IN lists, unless one of them is as long.
-pub(crate) const KEYS_MAX: usize = 100_000;
-
 /// A row found in a table, decoded, with its key.
 #[derive(Clone)]
 pub(crate) struct FoundRow {
@@ -316,7 +313,7 @@ impl TableReader {
         let is_retryable = !matches!(frame.plan.body, Body::CopyOut(..));
         match &access.path {
             // One branch would find all rows, and the union would keep their keys in memory. The filter is complete.
-            Path::Union(paths) if paths.iter().any(|path| path.has_spilled_list(&frame.scope())) => {
+            Path::Union(paths) if paths.iter().any(|path| path.has_long_list(&frame.scope())) => {
                 let scan = Scan { client: true, ..Scan::of_all(&access.table, access.table.storage_id) };
                 Ok(TableReader::Scan(RangeReader::new(scan, false)))
             }

@@ -17,7 +17,7 @@ use crate::exec::query::locking::{
 use crate::exec::query::pushdown::condition;
 use crate::exec::query::reader::{KEYS_AT_ONCE, RangeReader};
 use crate::exec::query::select::filter_rows;
-use crate::exec::query::source::{FoundRow, KEYS_MAX, TableReader, fetch, lock};
+use crate::exec::query::source::{FoundRow, TableReader, fetch, lock};
 use crate::exec::query::{Frame, Reader, Run, SelectStream};
 use crate::exec::rows::BATCH_ROWS;
 use crate::logical::expression::Expr;
@@ -31,6 +31,8 @@ use crate::value::{Row, Value};
 /// A statement that scans for its rows locks at least this many, and may then continue without locks. In a large
 /// change, locking every row would cost more than all other work.
 const LOCKED_ROWS_MIN: u64 = 4096;
+/// A statement scans the table instead if an index finds more rows, because their keys are held in memory.
+const INDEXED_ROWS_MAX: usize = 100_000;
 
 /// UPDATE and DELETE.
 ///
@@ -81,7 +83,9 @@ async fn change_locked(
     // All index entries are read first, because an update may move a row's entry into the part not yet scanned.
     if let TableReader::Index(index) = &mut reader {
         let table = &plan.access.table;
-        reader = match Box::pin(index.all_keys(table, KEYS_MAX, &mut Reader::of(transaction, meter.as_ref()))).await? {
+        reader = match Box::pin(index.all_keys(table, INDEXED_ROWS_MAX, &mut Reader::of(transaction, meter.as_ref())))
+            .await?
+        {
             Some(keys) => TableReader::Keys(keys.into(), index.mode),
             None => {
                 let scan = Scan { client: true, ..Scan::of_all(table, table.storage_id) };
