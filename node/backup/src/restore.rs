@@ -28,6 +28,8 @@ const WRITE_BYTES: usize = if cfg!(test) { 1 << 9 } else { 4 << 20 };
 const SHARE_BYTES: u64 = if cfg!(test) { 1 << 9 } else { 2 << 20 };
 /// The most chunks in a share. They are all decoded at once, and may have compressed very well.
 const SHARE_CHUNKS_MAX: usize = 8;
+/// A restore without loaders writes this many chunks before it asks for loaders again. No read runs ahead of that.
+const RUN_CHUNKS: usize = if cfg!(test) { 3 } else { 64 };
 
 /// An empty database that is being restored. A restore that another restore of the same backup has overtaken must
 /// change nothing.
@@ -54,7 +56,7 @@ pub trait Destination: Send + Sync {
 /// The instances that may load shares of a restore.
 #[async_trait]
 pub trait Loaders: Send + Sync {
-    /// The instances that are to load the next shares. With fewer than two, the restore loads everything itself.
+    /// The instances that are to load the next shares. With fewer than two, the restore goes on alone for a while.
     fn instances(&self) -> Vec<u32>;
 
     /// Has an instance [load](Share::load) a share. `false` if it fails or takes too long.
@@ -213,9 +215,27 @@ impl Chain {
             number += done.records;
         }
         monitor.begin(&newest.epoch, number, Some(self.manifests.iter().map(Manifest::records).sum()));
-        if let Some(loaders) = loaders {
-            while self.load_shares((&mut chunks, &mut number), destination, loaders, monitor).await? {}
+        while !chunks.is_empty() {
+            let loaders = loaders.filter(|_| number < self.full_records());
+            if let Some(loaders) = loaders
+                && self.load_shares((&mut chunks, &mut number), destination, loaders, monitor).await?
+            {
+                continue;
+            }
+            let length = if loaders.is_some() { chunks.len().min(RUN_CHUNKS) } else { chunks.len() };
+            number = self.write_in_order((chunks.drain(..length).collect(), number), destination, monitor).await?;
         }
+        destination.finish(catalog).await
+    }
+
+    /// Writes `chunks`, whose first record has `number`. Returns the number of the record after them.
+    async fn write_in_order(
+        &self,
+        (mut chunks, mut number): (VecDeque<&Chunk>, u64),
+        destination: &dyn Destination,
+        monitor: &dyn JobMonitor,
+    ) -> Result<u64, Error> {
+        let extents = &self.newest().extents;
         let (mut reads, mut gathered, mut bytes) = (VecDeque::<(&Chunk, _)>::new(), Vec::new(), 0);
         loop {
             while reads.len() < READS_MAX
@@ -228,10 +248,10 @@ impl Chain {
                     AbortOnDropHandle::new(tokio::spawn(async move { repository.chunk(&own).await })),
                 ));
             }
-            let Some((chunk, read)) = reads.pop_front() else { break };
+            let Some((chunk, read)) = reads.pop_front() else { return Ok(number) };
             let records = read.await??;
             bytes += records.iter().map(Record::size).sum::<usize>();
-            gathered.extend((number..).zip(records).filter(|(_, record)| is_within(&newest.extents, record)));
+            gathered.extend((number..).zip(records).filter(|(_, record)| is_within(extents, record)));
             number += chunk.records;
             if bytes >= WRITE_BYTES || (reads.is_empty() && chunks.is_empty()) {
                 destination.write(std::mem::take(&mut gathered), number).await?;
@@ -239,7 +259,6 @@ impl Chain {
             }
             monitor.throttle(chunk.records, chunk.bytes).await;
         }
-        destination.finish(catalog).await
     }
 
     /// Has each loader load one share of the `chunks` that are left, whose first record has `number`. Returns `false`

@@ -271,6 +271,34 @@ async fn every_listed_backup_restores_to_its_epoch_despite_failures() {
     assert!(incremental > 30, "only {incremental} were incremental");
 }
 
+/// Has no instances at first, as during a failover. Counts the questions and the shares.
+struct LateLoaders<'a>(&'a Repository, &'a Restored<'a>, AtomicU64, AtomicU64);
+
+#[async_trait]
+impl Loaders for LateLoaders<'_> {
+    fn instances(&self) -> Vec<u32> {
+        if self.2.fetch_add(1, Ordering::Relaxed) == 0 { Vec::new() } else { vec![1, 2] }
+    }
+
+    async fn load(&self, _: u32, share: &Share) -> bool {
+        self.3.fetch_add(1, Ordering::Relaxed);
+        share.load(self.0, self.1).await.is_ok()
+    }
+}
+
+#[tokio::test]
+async fn a_restore_that_began_alone_is_divided_once_there_are_loaders() {
+    let ((_folder, repository), database) = (repository().await, Database::new(1, 0));
+    database.write(2000);
+    take(&repository, &database, (0, Kind::Full, None)).await;
+    let name = repository.list().await.unwrap()[0];
+    let (chain, restored) = (Chain::of(&repository, name).await.unwrap(), Restored(&database, Mutex::default()));
+    let loaders = LateLoaders(&repository, &restored, AtomicU64::new(0), AtomicU64::new(0));
+    chain.restore(&restored, Some(&loaders), &NoopMonitor).await.unwrap();
+    assert!(loaders.3.load(Ordering::Relaxed) >= 2);
+    assert_eq!(restored.1.lock().0, database.epochs.lock()[name.epoch as usize].rows);
+}
+
 struct StoppingMonitor(AtomicU64, tokio::sync::Notify);
 
 #[async_trait]

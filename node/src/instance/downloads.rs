@@ -41,8 +41,6 @@ const PAUSE_MAX: Duration = Duration::from_hours(1);
 struct Failures {
     /// The instances whose last share has failed, each with the time of that failure and its pause.
     pauses: BTreeMap<u32, (Instant, Duration)>,
-    /// The most instances that have led sets at once. There are fewer during a failover.
-    most_leaders: usize,
 }
 
 impl Failures {
@@ -55,14 +53,10 @@ impl Failures {
         }
     }
 
-    /// The `leaders` that are not paused. The `manager` stands in for the others as far as two loaders remain, because
-    /// with fewer the restore would stop asking for good.
-    fn loaders(&mut self, leaders: BTreeSet<u32>, manager: u32, now: Instant) -> Vec<u32> {
-        self.most_leaders = self.most_leaders.max(leaders.len());
+    /// The `leaders` that are not paused.
+    fn loaders(&self, leaders: BTreeSet<u32>, now: Instant) -> Vec<u32> {
         let is_paused = |instance: &u32| self.pauses.get(instance).is_some_and(|(at, pause)| now < *at + *pause);
-        let mut loaders = Vec::from_iter(leaders.iter().copied().filter(|instance| !is_paused(instance)));
-        loaders.resize(loaders.len().max(self.most_leaders.min(2)), manager);
-        loaders
+        leaders.into_iter().filter(|instance| !is_paused(instance)).collect()
     }
 }
 
@@ -128,8 +122,7 @@ impl Loaders for LeaderLoads<'_> {
             return Vec::new();
         }
         let leaders = self.database.restore_leaders();
-        let manager = self.database.router().peers().identity().instance;
-        self.failures.lock().loaders(leaders, manager, Instant::now())
+        self.failures.lock().loaders(leaders, Instant::now())
     }
 
     async fn load(&self, instance: u32, share: &Share) -> bool {
@@ -190,13 +183,10 @@ mod tests {
             let ended = now + Duration::from_secs(took);
             failures.record(7, has_failed, now..ended);
             now = ended;
-            while failures.loaders([7, 8, 9].into(), 1, now) == [8, 9] {
-                assert_eq!(failures.loaders([7, 8].into(), 1, now), [8, 1]);
+            while failures.loaders([7, 8, 9].into(), now) == [8, 9] {
                 now += Duration::from_secs(1);
             }
-            assert_eq!(((now - ended).as_secs(), failures.loaders([7, 8].into(), 1, now)), (wanted, vec![7, 8]));
+            assert_eq!(((now - ended).as_secs(), failures.loaders([7, 8].into(), now)), (wanted, vec![7, 8]));
         }
-        assert_eq!(failures.loaders([8].into(), 1, now), [8, 1]);
-        assert_eq!(Failures::default().loaders([8].into(), 1, now), [8]);
     }
 }
