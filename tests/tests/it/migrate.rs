@@ -252,13 +252,16 @@ async fn large_tables_are_hashed_before_they_are_loaded() {
     grid.admin().must("gridUpgrade -finalize -placement auto").await;
     let schema = "CREATE TABLE orders (id int PRIMARY KEY, note text); CREATE TABLE small (id int PRIMARY KEY);
         CREATE TABLE items (line int, \"Order\" int REFERENCES orders, note text, PRIMARY KEY (line, \"Order\"));
+        CREATE TABLE parts (n int, item int, of int, note text, PRIMARY KEY (n, item, of),
+            FOREIGN KEY (item, of) REFERENCES items);
         CREATE TABLE log (note text);
         INSERT INTO orders SELECT i, lpad('', 100) FROM generate_series(1, 10000) i;
-        INSERT INTO items SELECT 1, id, note FROM orders; INSERT INTO log SELECT note FROM orders; ANALYZE";
+        INSERT INTO items SELECT 1, id, note FROM orders; INSERT INTO log SELECT note FROM orders;
+        INSERT INTO parts SELECT 1, 1, id, note FROM orders; ANALYZE";
     source.gateways().only(0).batch(schema).await.unwrap();
-    expect_run(migrate(&source, &grid).args(["--spread-size", "1"]), 0, &["Rows: 30000"]).await;
+    expect_run(migrate(&source, &grid).args(["--spread-size", "1"]), 0, &["Rows: 40000"]).await;
     let placed = "SELECT string_agg(tablename || ' ' || distribution, '; ' ORDER BY tablename) FROM quorate_tables";
-    let wanted = "items HASH (Order); log ROW; orders HASH (id); small HOME";
+    let wanted = "items HASH (Order); log ROW; orders HASH (id); parts HASH (of); small HOME";
     assert_eq!(session(&grid, "moved").value(placed).await.unwrap(), wanted);
     grid.finish().await;
 }
