@@ -38,8 +38,11 @@ const UPDATED_KEYS_MAX: usize = 1024;
 const SEPARATE_LOOKUPS_MAX: usize = 16;
 
 /// The most loads that the scans of one cursor cause. A join that reads each row of a large table once hits the extents
-/// that it has just loaded. Those hits would pay for further loads, until it had displaced all other rows.
-pub(super) const CURSOR_LOADS_MAX: usize = 16;
+/// that it has just loaded. Those hits would pay for further loads, until it had displaced all other rows. For the
+/// same reason, a cursor's last load is the one that leaves the pool full.
+const CURSOR_LOADS_MAX: usize = 16;
+/// After this many misses in a row, a cursor that may load no more stops searching for extents.
+const CURSOR_MISSES_MAX: usize = 32;
 
 /// A load takes about as long as eight lookups in the store, so reads must earn it. A miss earns one credit. Once the
 /// pool is full, random reads of a large table therefore lose only 3% to useless loads, and hits pay for further loads
@@ -62,6 +65,14 @@ pub(super) struct ResidentRows {
     misses: AtomicUsize,
     /// Locked before `map`.
     activity: Mutex<Activity>,
+}
+
+/// What the scans of one cursor have cost so far.
+#[derive(Default)]
+pub(super) struct CursorUse {
+    loads: usize,
+    /// The latest scans in a row that found no extent.
+    misses: usize,
 }
 
 #[derive(Default)]
@@ -126,11 +137,10 @@ impl ResidentRows {
     }
 
     /// [`Kv::scan`] in [`Family::Rows`]. From the first key on that is not resident, the scan continues in `stored`.
-    /// A load is subtracted from `loads_left`.
     pub(super) fn scan(
         &self,
         kv: &dyn Kv,
-        (stored, loads_left): (&mut dyn Cursor, &mut usize),
+        (stored, used): (&mut dyn Cursor, &mut CursorUse),
         range: KeyRange<'_>,
         visit: Visitor<'_>,
     ) -> Result<(), StoreError> {
@@ -138,7 +148,11 @@ impl ResidentRows {
             return stored.scan(range, visit);
         };
         // One load at most, or a single scan of a large table would displace everything else.
-        let (mut previous, mut may_load) = (None::<Arc<Extent>>, *loads_left > 0);
+        let (mut previous, mut may_load) = (None::<Arc<Extent>>, used.loads < CURSOR_LOADS_MAX);
+        if !may_load && used.misses >= CURSOR_MISSES_MAX {
+            return stored.scan(range, visit);
+        }
+        used.misses += 1;
         loop {
             let rest = match &previous {
                 None => start..end,
@@ -152,12 +166,13 @@ impl ResidentRows {
             let extent = self.map.read().find(boundary, reverse).and_then(|resident| resident.read().cloned());
             let Some(extent) = extent else {
                 if std::mem::take(&mut may_load) && self.load_if_earned(kv, rest.start, boundary, reverse) {
-                    *loads_left -= 1;
+                    used.loads = if self.pool.is_full() { CURSOR_LOADS_MAX } else { used.loads + 1 };
                     continue;
                 }
                 return stored.scan(KeyRange { start: Some(rest.start), end: Some(rest.end), reverse }, visit);
             };
             if previous.is_none() {
+                used.misses = 0;
                 self.note_hit(start);
             }
             if extent.scan(rest, reverse, visit)?.is_break() {

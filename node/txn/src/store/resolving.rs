@@ -25,7 +25,7 @@ use super::kv::{
 };
 use super::loads::{OpenLoads, committed_key};
 use super::record::{self, VersionHead};
-use super::resident::{CURSOR_LOADS_MAX, ResidentPool, ResidentRows};
+use super::resident::{CursorUse, ResidentPool, ResidentRows};
 use crate::protocol::TxnId;
 
 /// Beyond this many loads, the cache of their timestamps is cleared.
@@ -135,22 +135,22 @@ struct ResolvingCursor<'a, C> {
     kv: &'a ResolvingKv,
     stored: C,
     resolver: Resolver,
-    loads_left: usize,
+    used: CursorUse,
 }
 
 impl<'a, C> ResolvingCursor<'a, C> {
     fn new(kv: &'a ResolvingKv, stored: C) -> Self {
-        ResolvingCursor { kv, stored, resolver: Resolver::default(), loads_left: CURSOR_LOADS_MAX }
+        ResolvingCursor { kv, stored, resolver: Resolver::default(), used: CursorUse::default() }
     }
 }
 
 impl<C: Cursor> Cursor for ResolvingCursor<'_, C> {
     fn scan(&mut self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        let ResolvingCursor { kv, stored, resolver, loads_left } = self;
+        let ResolvingCursor { kv, stored, resolver, used } = self;
         // Only a commit is final: an open load may have committed since the previous scan.
         resolver.last.take_if(|(_, is_committed, _)| !*is_committed);
         let mut visit = |key: &[u8], version: &[u8]| visit(key, resolver.resolve(version, |txn| kv.head_of(txn))?);
-        kv.resident.scan(&*kv.kv, (stored, loads_left), range, &mut visit)
+        kv.resident.scan(&*kv.kv, (stored, used), range, &mut visit)
     }
 }
 

@@ -135,7 +135,12 @@ impl Fixture {
     }
 
     fn scan(&self, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError> {
-        self.rows.scan(&*self.kv, (&mut SeparateScans(&*self.kv, Family::Rows), &mut 1), range, visit)
+        self.rows.scan(
+            &*self.kv,
+            (&mut SeparateScans(&*self.kv, Family::Rows), &mut CursorUse::default()),
+            range,
+            visit,
+        )
     }
 
     /// The reads and loads that `work` sends to the store.
@@ -275,12 +280,17 @@ fn the_lookups_of_a_large_join_leave_a_hot_table_resident() {
     let mut cursor = kv.cursor(Family::Rows);
     let (_, loads) = store.count(|| {
         for number in 0..50_000 {
+            // Each page of the join has a cursor of its own, and the hot table stays in use.
+            if number % 5000 == 0 {
+                read_hot();
+                cursor = kv.cursor(Family::Rows);
+            }
             let (start, end) = (key(TABLE, number), key(TABLE, number + 1));
             let range = KeyRange { start: Some(&start), end: Some(&end), reverse: false };
             assert_eq!(collect(usize::MAX, |visit| cursor.scan(range, visit)), [(start.clone(), row.clone())]);
         }
     });
-    assert!(loads <= 16, "{loads} loads");
+    assert!(loads <= 70, "{loads} loads");
     assert_eq!(store.count(read_hot), (0, 0));
 }
 
