@@ -135,9 +135,13 @@ class Quorate(Server):
         if self.placement != "hash":
             self.sql(f"ALTER DATABASE {self.database} PLACEMENT {self.placement}")
 
+    def use_read_committed(self) -> None:
+        """Applies to new sessions."""
+        self.sql(f"ALTER DATABASE {self.database} SET default_transaction_isolation = 'read committed'")
+
     def use_leader_lease(self) -> None:
         """Applies to new sessions. The lease serves only the levels below SERIALIZABLE."""
-        self.sql(f"ALTER DATABASE {self.database} SET default_transaction_isolation = 'read committed'")
+        self.use_read_committed()
         self.sql(f"ALTER DATABASE {self.database} SET quorate.leader_lease = on")
 
     def log_entries(self) -> int:
