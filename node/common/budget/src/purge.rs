@@ -2,7 +2,7 @@
 //!
 //! mimalloc keeps freed memory for a second. In that time, a growing value can leave behind gigabytes of blocks that
 //! are too small to reuse. A load frees as much but reuses it, and would fault every page in again after each purge. So
-//! a purge is forced only when the process nears its limit.
+//! a purge is forced only when the process nears its limit, or has none and so cannot know what it may keep.
 //!
 //! This runs inside the allocator, and must not allocate.
 
