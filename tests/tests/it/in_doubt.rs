@@ -10,8 +10,9 @@ use quorate_tests::wait::{Stalls, eventually};
 use quorate_torture::history::Outcome;
 
 const ROWS: i64 = 30;
-/// In-doubt patience is 500 ms, a failover less than 2 s.
-const DECIDED_WITHIN: Duration = Duration::from_secs(4);
+/// In-doubt patience is 500 ms, a failover less than 2 s. Unoptimized instances on a crowded machine can miss their
+/// heartbeats, and so cause further failovers.
+const DECIDED_WITHIN: Duration = Duration::from_secs(if cfg!(debug_assertions) { 8 } else { 4 });
 
 /// A grid with a table whose rows lie in all sets, so that one UPDATE prepares everywhere.
 async fn grid_with_rows() -> Grid {
