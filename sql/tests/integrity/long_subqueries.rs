@@ -160,7 +160,13 @@ fn lists_may_combine_to_any_number_of_keys() {
             (format!("x IN (1, 2) AND y IN ({many}) AND z IN ({many})"), 400),
             (format!("x = ANY ({all}) AND y = ANY ({all}) AND z = 0"), 149),
         ] {
-            for statement in ["SELECT y FROM pairs WHERE … FOR SHARE", "DELETE FROM pairs WHERE … RETURNING y"] {
+            for statement in [
+                "SELECT y FROM pairs WHERE …",
+                "SELECT y FROM pairs WHERE … ORDER BY x, y, z FOR SHARE",
+                "SELECT y FROM pairs JOIN a ON id = y WHERE … LIMIT 1000 FOR UPDATE",
+                "UPDATE pairs SET y = y + 600 WHERE … RETURNING y",
+                "DELETE FROM pairs WHERE … RETURNING y",
+            ] {
                 block_on(run(session, "BEGIN")).unwrap();
                 let rows = block_on(run(session, &statement.replace('…', &condition))).unwrap();
                 assert_eq!(rows.len(), wanted, "{statement}, {condition:.60}");
@@ -168,6 +174,15 @@ fn lists_may_combine_to_any_number_of_keys() {
             }
         }
     }
+}
+
+#[test]
+fn repeated_values_of_combined_lists_cause_no_scan() {
+    let session = &mut session_with_memory(MemoryDatabase::new(), scratch(), Arc::new(YieldingTimer), 64 << 20);
+    block_on(run(session, TABLES)).unwrap();
+    let [ones, fours] = [1, 4].map(|value| format!("ARRAY(SELECT {value} FROM generate_series(1, 600))"));
+    let sql = format!("DELETE FROM pairs WHERE x = ANY ({ones}) AND y = ANY ({fours}) AND z = 0");
+    assert_eq!(block_on(analyze(session, &sql)).0, 1);
 }
 
 #[test]

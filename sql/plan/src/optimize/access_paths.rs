@@ -144,7 +144,8 @@ impl Optimizer<'_, '_> {
             };
             let estimator = Estimator { context: self.binder.context, column: &column };
             let estimate = Estimate { rows: keys * estimator.all(&remaining), startup: 0.0, total: keys * FETCH };
-            return vec![Candidate { path, remaining: Some(remaining), ordered: 0, reverse: false, estimate }];
+            let remaining = (!path.combines_lists()).then_some(remaining);
+            return vec![Candidate { path, remaining, ordered: 0, reverse: false, estimate }];
         }
         let statistics = self.statistics(table);
         // The position after the last column is the row's key.

@@ -6,8 +6,6 @@ use crate::functions::BinaryOp;
 use crate::logical::conditions::{KeyValues, equal_to, is_row_independent, key_bound, one_of};
 use crate::logical::expression::Expr;
 use crate::physical::access::{Path, RangePath};
-use crate::physical::estimate::known_value_count;
-use crate::physical::index_path::SPANS_MAX;
 use crate::types::Type;
 
 /// The access path by the primary key. The conditions that it enforces are removed from `filter`.
@@ -33,7 +31,7 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
             single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, &ordinal, ty)?))))
         })
         .collect();
-    if values.iter().all(Option::is_some) && has_few_combinations(values.iter().flatten().map(|(_, it)| it)) {
+    if values.iter().all(Option::is_some) {
         let mut by_key = Vec::with_capacity(values.len());
         for (n, value) in values.into_iter().flatten() {
             taken[n] = true;
@@ -81,14 +79,6 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
     }
     remove_enforced(filter, &taken);
     Path::Range(range)
-}
-
-/// Whether the lists of the key's columns are sure to combine to few keys, or to no more than the longest has values.
-/// Other lists are left to an index path, which keeps its conditions in the filter and so can read wider ranges.
-fn has_few_combinations<'a>(columns: impl Iterator<Item = &'a KeyValues>) -> bool {
-    let lengths = Vec::from_iter(columns.map(known_value_count).filter(|length| *length != Some(1)));
-    let product = lengths.iter().try_fold(1_usize, |product, length| product.checked_mul((*length)?));
-    lengths.len() <= 1 || product.is_some_and(|keys| keys <= SPANS_MAX)
 }
 
 /// The value that ends with the id of the only row for which `condition` can hold: that of a cursor or of a `ctid`.

@@ -141,9 +141,9 @@ impl Optimizer<'_, '_> {
 }
 
 impl CandidateScan {
-    /// For an access and a condition over whole rows; `None` if the access is by keys.
+    /// For an access and a condition over whole rows; `None` if the access is always by keys.
     pub(crate) fn of(whole: &Access, filter: &Option<Expr>) -> Option<CandidateScan> {
-        if let Path::Keys(_) = whole.path {
+        if matches!(whole.path, Path::Keys(_)) && !whole.path.combines_lists() {
             return None;
         }
         let (mut filter, mut columns) = (filter.clone(), Vec::new());

@@ -70,6 +70,13 @@ impl Path {
         }
     }
 
+    /// Whether it forms keys from the lists of several columns. These may combine to so many that the table is scanned
+    /// instead, so the filter of such a path is complete.
+    pub fn combines_lists(&self) -> bool {
+        let is_list = |values: &&KeyValues| !matches!(values, KeyValues::One(_));
+        matches!(self, Path::Keys(columns) if columns.iter().filter(is_list).count() > 1)
+    }
+
     /// Whether it reads every row of the table.
     pub fn is_full_scan(&self) -> bool {
         matches!(self, Path::Range(range) if range.prefix.is_empty() && range.lower.is_none() && range.upper.is_none())

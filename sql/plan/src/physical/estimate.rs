@@ -6,14 +6,9 @@ use crate::value::Value;
 
 /// The number of values in a list or array.
 pub(crate) fn value_count(values: &KeyValues) -> f64 {
-    known_value_count(values).map_or(ELEMENTS, |count| count as f64)
-}
-
-/// The same if the statement's text shows it.
-pub(crate) fn known_value_count(values: &KeyValues) -> Option<usize> {
     match values {
-        KeyValues::Array(array) => known_elements(array),
-        _ => Some(values.expressions().len()),
+        KeyValues::Array(array) => elements(array),
+        _ => values.expressions().len() as f64,
     }
 }
 
@@ -60,14 +55,10 @@ impl Estimate {
 }
 
 pub(crate) fn elements(array: &Expr) -> f64 {
-    known_elements(array).map_or(ELEMENTS, |count| count as f64)
-}
-
-fn known_elements(array: &Expr) -> Option<usize> {
     match array {
-        Expr::Constant(Value::Array(array)) => Some(array.values().len()),
-        Expr::Array(_, elements) => Some(elements.len()),
-        Expr::Cast(cast) => known_elements(&cast.1),
-        _ => None,
+        Expr::Constant(Value::Array(array)) => array.values().len() as f64,
+        Expr::Array(_, elements) => elements.len() as f64,
+        Expr::Cast(cast) => elements(&cast.1),
+        _ => ELEMENTS,
     }
 }

@@ -31,7 +31,7 @@ use crate::types::Type;
 use crate::value::{Row, Value};
 
 /// Most ranges that lists of values may multiply to; beyond it the parts before them bound the entries alone.
-pub(crate) const SPANS_MAX: usize = 100_000;
+const SPANS_MAX: usize = 100_000;
 
 /// Without statistics, a longer list of values is not expected to match more rows: the table is probably larger.
 pub(crate) const LIST_LENGTH_MAX: f64 = 3.0;

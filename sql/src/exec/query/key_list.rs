@@ -1,5 +1,6 @@
 //! The keys of a lookup by primary key. If one column's values are a [`SpilledList`], the keys are sorted on disk too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,6 +18,9 @@ use crate::physical::access::Access;
 use crate::storage::Placement;
 use crate::types::Type;
 use crate::value::Value;
+
+/// The most keys that a lookup forms by combining the values of its lists, unless one of them is as long.
+const KEYS_MAX: usize = 100_000;
 
 /// Distinct keys, in order.
 #[derive(Default)]
@@ -71,9 +75,8 @@ fn is_out_of_range(table: &Table, part: usize, value: &Value) -> bool {
     }
 }
 
-/// The keys formed by all combinations of the key columns' values. The planner has made sure that they are few, or that
-/// only one column has several values.
-pub(super) fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<KeyList, Error> {
+/// The keys formed by all combinations of the key columns' values. `None` if several lists combine to too many.
+pub(super) fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) -> Result<Option<KeyList>, Error> {
     let scope = frame.scope();
     let table = &access.table;
     // The common case: one key.
@@ -86,28 +89,31 @@ pub(super) fn keys(access: &Access, columns: &[KeyValues], frame: &Frame<'_>) ->
         for value in values {
             let value = value.value(&scope, &[])?;
             if value.is_null() || is_out_of_range(table, key.len(), &value) {
-                return Ok(KeyList::default());
+                return Ok(Some(KeyList::default()));
             }
             key.push(value);
         }
         let encoded = match key.first().map(|value| &**value) {
             Some(Value::Bytes(bytes)) if table.key_columns().is_empty() => {
-                let Some(row_id) = bytes.last_chunk::<{ key::ROW_ID_LENGTH }>() else { return Ok(KeyList::default()) };
+                let Some(row_id) = bytes.last_chunk::<{ key::ROW_ID_LENGTH }>() else {
+                    return Ok(Some(KeyList::default()));
+                };
                 [&key::storage_prefix(table.storage_id)[..], row_id].concat().into()
             }
             _ => key::encode_key(table.storage_id, key.iter().map(|value| &**value))?,
         };
-        return Ok(vec![(Placement::of_key(table, &encoded)?, encoded)].into());
+        return Ok(Some(vec![(Placement::of_key(table, &encoded)?, encoded)].into()));
     }
     let mut prefixes = vec![key::storage_prefix(table.storage_id).to_vec()];
     for (part, column) in columns.iter().enumerate() {
         let Some(values) = column.eval(&scope)? else {
             return quorate_budget::run_blocking(|| spilled_keys(table, &prefixes, (columns, part), frame));
         };
-        prefixes = extended(&prefixes, &encoded(table, part, &values)?)?;
+        let Some(longer) = extended(&prefixes, &encoded(table, part, &values)?)? else { return Ok(None) };
+        prefixes = longer;
     }
     let keys = prefixes.into_iter().map(|key| Ok((Placement::of_key(table, &key)?, key.into())));
-    keys.collect::<Result<Vec<_>, Error>>().map(KeyList::from)
+    keys.collect::<Result<Vec<_>, Error>>().map(|keys| Some(keys.into()))
 }
 
 /// The keys that begin with `prefixes`, if the values of the next of the `columns`, which is at `part`, are on disk.
@@ -116,24 +122,33 @@ fn spilled_keys(
     prefixes: &[Vec<u8>],
     (columns, part): (&[KeyValues], usize),
     frame: &Frame<'_>,
-) -> Result<KeyList, Error> {
+) -> Result<Option<KeyList>, Error> {
     let scope = frame.scope();
     let mut suffixes = vec![Vec::new()];
     for (part, column) in columns.iter().enumerate().skip(part + 1) {
-        let values = column.eval(&scope)?.ok_or_else(|| Error::internal("two lists of one key have spilled"))?;
-        suffixes = extended(&suffixes, &encoded(table, part, &values)?)?;
+        let Some(values) = column.eval(&scope)? else { return Ok(None) };
+        let Some(longer) = extended(&suffixes, &encoded(table, part, &values)?)? else { return Ok(None) };
+        suffixes = longer;
     }
     let KeyValues::Array(list) = &columns[part] else { return Err(Error::internal("a short list has spilled")) };
     let (list, mut sorter) = (list.value(&scope, &[])?, Sorter::new(vec![SortKey::ascending(0)]));
+    let (combinations, mut distinct) = (prefixes.len().saturating_mul(suffixes.len()), BTreeSet::new());
     for batch in list.datum::<SpilledList>()?.batches() {
         for value in encoded(table, part, &batch?)? {
+            // As in memory, the limit counts distinct values. It also bounds this set.
+            if combinations > 1 && !distinct.insert(value.clone()) {
+                continue;
+            }
+            if combinations.saturating_mul(distinct.len()) > KEYS_MAX {
+                return Ok(None);
+            }
             for (prefix, suffix) in prefixes.iter().flat_map(|prefix| suffixes.iter().map(move |it| (prefix, it))) {
                 sorter.push(vec![Value::bytes(&[&prefix[..], &value, suffix].concat()[..])], frame)?;
             }
         }
     }
     let mut keys = KeyList { spilled: Some(Box::new((sorter.finish()?, table.clone()))), ..KeyList::default() };
-    keys.refill().map(|()| keys)
+    keys.refill().map(|()| Some(keys))
 }
 
 /// The distinct encodings of the values that a part of the primary key can have, in order.
@@ -149,9 +164,12 @@ fn encoded(table: &Table, part: usize, values: &[Value]) -> Result<Vec<Vec<u8>>,
     Ok(encoded)
 }
 
-/// Each of `prefixes` followed by each of `values`.
-fn extended(prefixes: &[Vec<u8>], values: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, Error> {
+/// Each of `prefixes` followed by each of `values`. `None` if these are too many.
+fn extended(prefixes: &[Vec<u8>], values: &[Vec<u8>]) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    if prefixes.len().saturating_mul(values.len()) > KEYS_MAX.max(prefixes.len()).max(values.len()) {
+        return Ok(None);
+    }
     let bytes = |parts: &[Vec<u8>]| parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
     quorate_budget::admit(bytes(prefixes) * values.len() + bytes(values) * prefixes.len())?;
-    Ok(prefixes.iter().flat_map(|prefix| values.iter().map(move |value| [&prefix[..], value].concat())).collect())
+    Ok(Some(prefixes.iter().flat_map(|prefix| values.iter().map(move |value| [&prefix[..], value].concat())).collect()))
 }

@@ -311,17 +311,23 @@ impl TableReader {
         let is_full_scan = access.path.is_full_scan();
         count_access(access, frame);
         let is_retryable = !matches!(frame.plan.body, Body::CopyOut(..));
+        let scan_all = || {
+            let scan = Scan { client: true, ..Scan::of_all(&access.table, access.table.storage_id) };
+            Ok(TableReader::Scan(RangeReader::new(scan, false)))
+        };
         match &access.path {
             // One branch would find all rows, and the union would keep their keys in memory. The filter is complete.
-            Path::Union(paths) if paths.iter().any(|path| path.has_long_list(&frame.scope())) => {
-                let scan = Scan { client: true, ..Scan::of_all(&access.table, access.table.storage_id) };
-                Ok(TableReader::Scan(RangeReader::new(scan, false)))
-            }
+            Path::Union(paths) if paths.iter().any(|path| path.has_long_list(&frame.scope())) => scan_all(),
             Path::Index(_) | Path::Union(_) => {
                 Ok(TableReader::Index(Box::new(IndexReader::new(access, frame, limit, is_retryable)?)))
             }
             Path::Keys(values) => {
-                let keys = keys(access, values, frame)?;
+                let Some(keys) = keys(access, values, frame)? else {
+                    if !access.path.combines_lists() {
+                        return Err(Error::internal("a lookup without a complete filter has too many keys"));
+                    }
+                    return scan_all();
+                };
                 // Under a LIMIT most of the rows may not be needed, so they are locked later.
                 let lock = access.lock.filter(|_| limit.is_none() || keys.upcoming().len() == 1);
                 // A row that leaves the only key no longer matches, so a retry would not find it either.
