@@ -183,6 +183,9 @@ fn repeated_values_of_combined_lists_cause_no_scan() {
     let [ones, fours] = [1, 4].map(|value| format!("ARRAY(SELECT {value} FROM generate_series(1, 600))"));
     let sql = format!("DELETE FROM pairs WHERE x = ANY ({ones}) AND y = ANY ({fours}) AND z = 0");
     assert_eq!(block_on(analyze(session, &sql)).0, 1);
+    // A filter would cost round trips when rows are locked.
+    let (_, plan) = block_on(analyze(session, "DELETE FROM pairs WHERE x IN (1, 2) AND y IN (5, 7) AND z IN (1, 3)"));
+    assert!(!plan.contains("Filter"), "{plan}");
 }
 
 #[test]

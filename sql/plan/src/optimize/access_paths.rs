@@ -144,7 +144,7 @@ impl Optimizer<'_, '_> {
             };
             let estimator = Estimator { context: self.binder.context, column: &column };
             let estimate = Estimate { rows: keys * estimator.all(&remaining), startup: 0.0, total: keys * FETCH };
-            let remaining = (!path.combines_lists()).then_some(remaining);
+            let remaining = (!path.may_have_too_many_keys()).then_some(remaining);
             return vec![Candidate { path, remaining, ordered: 0, reverse: false, estimate }];
         }
         let statistics = self.statistics(table);

@@ -143,7 +143,7 @@ impl Optimizer<'_, '_> {
 impl CandidateScan {
     /// For an access and a condition over whole rows; `None` if the access is always by keys.
     pub(crate) fn of(whole: &Access, filter: &Option<Expr>) -> Option<CandidateScan> {
-        if matches!(whole.path, Path::Keys(_)) && !whole.path.combines_lists() {
+        if matches!(whole.path, Path::Keys(_)) && !whole.path.may_have_too_many_keys() {
             return None;
         }
         let (mut filter, mut columns) = (filter.clone(), Vec::new());

@@ -16,6 +16,9 @@ use crate::storage::{HistoricalSnapshot, RowLock};
 use crate::types::Type;
 use crate::value::Value;
 
+/// The most keys that a lookup forms by combining the values of its lists, unless one of them is as long.
+pub const KEYS_MAX: usize = 100_000;
+
 /// How a table is read.
 #[derive(Clone, Debug)]
 pub struct Access {
@@ -70,11 +73,15 @@ impl Path {
         }
     }
 
-    /// Whether it forms keys from the lists of several columns. These may combine to so many that the table is scanned
-    /// instead, so the filter of such a path is complete.
-    pub fn combines_lists(&self) -> bool {
-        let is_list = |values: &&KeyValues| !matches!(values, KeyValues::One(_));
-        matches!(self, Path::Keys(columns) if columns.iter().filter(is_list).count() > 1)
+    /// Whether the lists of several key columns may combine to over [`KEYS_MAX`] keys. The table is then scanned
+    /// instead, so the filter of such a path is complete. The answer depends only on the path's form, which is final.
+    pub fn may_have_too_many_keys(&self) -> bool {
+        let Path::Keys(columns) = self else { return false };
+        let lengths = columns.iter().map(|values| match values {
+            KeyValues::Array(_) => usize::MAX,
+            values => values.expressions().len(),
+        });
+        lengths.clone().filter(|length| *length > 1).count() > 1 && lengths.fold(1, usize::saturating_mul) > KEYS_MAX
     }
 
     /// Whether it reads every row of the table.

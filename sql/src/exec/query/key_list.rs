@@ -14,13 +14,10 @@ use crate::key;
 use crate::logical::conditions::KeyValues;
 use crate::logical::query::SortKey;
 use crate::logical::spilled_list::SpilledList;
-use crate::physical::access::Access;
+use crate::physical::access::{Access, KEYS_MAX};
 use crate::storage::Placement;
 use crate::types::Type;
 use crate::value::Value;
-
-/// The most keys that a lookup forms by combining the values of its lists, unless one of them is as long.
-const KEYS_MAX: usize = 100_000;
 
 /// Distinct keys, in order.
 #[derive(Default)]

@@ -323,7 +323,7 @@ impl TableReader {
             }
             Path::Keys(values) => {
                 let Some(keys) = keys(access, values, frame)? else {
-                    if !access.path.combines_lists() {
+                    if !access.path.may_have_too_many_keys() {
                         return Err(Error::internal("a lookup without a complete filter has too many keys"));
                     }
                     return scan_all();
