@@ -67,11 +67,11 @@ pub(super) struct ResidentRows {
     activity: Mutex<Activity>,
 }
 
-/// What the scans of one cursor have cost so far.
+/// The counts of extent loads and misses of one cursor.
 #[derive(Default)]
 pub(super) struct CursorUse {
     loads: usize,
-    /// The latest scans in a row that found no extent.
+    /// The number of consecutive scans that found no extent.
     misses: usize,
 }
 
