@@ -2,6 +2,7 @@
 
 The layout is the default one, and the level READ COMMITTED. Counts are measured as in bench/round-trips, with
 quorate.leader_lease off and on. TPC-C's count is the mean over its mix of the median of each kind of transaction.
+Runs with and without the delay alternate, and each count is the median of several such pairs.
 """
 
 import argparse
@@ -24,6 +25,8 @@ from tpcc_transactions import MIX, workload
 SIZE = tpcc_data.Size(1, items=5000, customers=150)
 SAMPLES = 5
 INSERTS = 41
+# No further pair of runs begins after this time. Counts that take so long are large, so noise matters less to them.
+PAIRS_MAX, PAIRS_SECONDS = 9, 50
 # Both with the lease.
 TARGET_TPCC_AT_LEADER, TARGET_INSERT_AT_FOLLOWER = 1.1, 1.1
 SCHEMA = (
@@ -98,10 +101,14 @@ def benchmark() -> bool:
         added = grid.proxies.echo_time(one_way) - grid.proxies.echo_time(0)
 
         def round_trips(latency: Callable[[], float]) -> float:
-            grid.proxies.one_way = one_way
-            delayed = latency()
-            grid.proxies.one_way = 0
-            return max(0, (delayed - latency()) / added)
+            end = time.monotonic() + PAIRS_SECONDS
+            differences: list[float] = []
+            while len(differences) < PAIRS_MAX and time.monotonic() < end:
+                grid.proxies.one_way = one_way
+                delayed = latency()
+                grid.proxies.one_way = 0
+                differences.append(delayed - latency())
+            return max(0, statistics.median(differences) / added)
 
         for gateway, lease in itertools.product(("leader", "follower"), ("off", "on")):
             with peer.connect(gateway=leader + (gateway == "follower")) as connection:
