@@ -158,6 +158,9 @@ def main() -> bool:
         print_results(subjects)
         for subject, clients in runs:
             check(subject, size, clients)
+    if subjects[0].server_cpu and subjects[1].server_cpu:
+        theirs, ours = (it.server_cpu / it.totals.transactions for it in subjects[:2])
+        print(f"CPU time of a transaction, relative to PostgreSQL's: {ours / theirs:.2f}")
     ratio = subjects[1].throughput / subjects[0].throughput
     is_spread = arguments.all_gateways and len(quorate.urls) > 1
     on_all, on_one = TARGETS[arguments.leader_lease]
