@@ -1,7 +1,7 @@
 """Runs the statements of bench/forum.sql on PostgreSQL and Quorate in turn, and compares answers and median latency.
 
 One client runs them at READ COMMITTED, and rolls back its writes. Quorate gets no ANALYZE. The target covers all
-statements but the last two, which read whole tables.
+statements but the last two, which read whole tables. With `--leader-lease`, it is that of the packaged programs.
 """
 
 import argparse
@@ -19,7 +19,9 @@ from peers import BenchmarkError, Connection
 
 WORKLOAD = Path(__file__).parent.parent / "forum.sql"
 FULL_SCANS = 2
-TARGET_MEAN, TARGET_WORST = 3, 10
+# For the geometric mean, by whether the leader's lease is on.
+TARGETS_MEAN = {False: 3, True: 1}
+TARGET_WORST = 10
 MIN_RUNS, MAX_RUNS = 3, 500
 
 
@@ -110,8 +112,9 @@ def compare(connections: Sequence[Connection], statements: Sequence[Statement], 
     if not ratios:
         return not failed
     mean, worst = statistics.geometric_mean(ratios.values()), max(ratios, key=ratios.__getitem__)
-    mean_met, worst_met = mean <= TARGET_MEAN, ratios[worst] <= TARGET_WORST
-    print(f"\nGeometric mean of {len(ratios)} ratios: {mean:.1f} (at most {TARGET_MEAN}: {peers.verdict(mean_met)})")
+    target = TARGETS_MEAN[arguments.leader_lease]
+    mean_met, worst_met = mean <= target, ratios[worst] <= TARGET_WORST
+    print(f"\nGeometric mean of {len(ratios)} ratios: {mean:.1f} (at most {target}: {peers.verdict(mean_met)})")
     print(f"Worst ratio: {ratios[worst]:.1f}, {worst} (at most {TARGET_WORST}: {peers.verdict(worst_met)})")
     return mean_met and worst_met and not failed
 
