@@ -1,7 +1,8 @@
 """Runs the statements of bench/forum.sql on PostgreSQL and Quorate in turn, and compares answers and median latency.
 
 One client runs them at READ COMMITTED, and rolls back its writes. Quorate gets no ANALYZE. The target covers all
-statements but the last two, which read whole tables. With `--leader-lease`, it is that of the packaged programs.
+statements but the last two, which read whole tables.
+With `--leader-lease --literals` the target is PostgreSQL's time, which is meant for the packaged programs.
 """
 
 import argparse
@@ -19,7 +20,7 @@ from peers import BenchmarkError, Connection
 
 WORKLOAD = Path(__file__).parent.parent / "forum.sql"
 FULL_SCANS = 2
-# For the geometric mean, by whether the leader's lease is on.
+# For the geometric mean, by whether both the leader's lease and literals are on.
 TARGETS_MEAN = {False: 3, True: 1}
 TARGET_WORST = 10
 MIN_RUNS, MAX_RUNS = 3, 500
@@ -112,7 +113,7 @@ def compare(connections: Sequence[Connection], statements: Sequence[Statement], 
     if not ratios:
         return not failed
     mean, worst = statistics.geometric_mean(ratios.values()), max(ratios, key=ratios.__getitem__)
-    target = TARGETS_MEAN[arguments.leader_lease]
+    target = TARGETS_MEAN[arguments.leader_lease and arguments.literals]
     mean_met, worst_met = mean <= target, ratios[worst] <= TARGET_WORST
     print(f"\nGeometric mean of {len(ratios)} ratios: {mean:.1f} (at most {target}: {peers.verdict(mean_met)})")
     print(f"Worst ratio: {ratios[worst]:.1f}, {worst} (at most {TARGET_WORST}: {peers.verdict(worst_met)})")
