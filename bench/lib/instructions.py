@@ -8,7 +8,7 @@ include RocksDB, but not the kernel, memory stalls or messages between instances
   append    writing the log
   apply     writing the store
 
-TPC-C runs at READ COMMITTED with the leader's lease and tables at home, and the rest at SERIALIZABLE.
+TPC-C runs at READ COMMITTED with the leader's lease and PLACEMENT auto, and the rest at SERIALIZABLE.
 A change that increases a count by more than 5% says so in its commit.
 """
 
@@ -19,6 +19,7 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import forum
 import loads
 from clients import Clients, Totals
 
@@ -33,7 +34,6 @@ DEFAULT_WORKLOADS = ["get", "upsert", "update-0", "update-3"]
 # Short joins, by their names in forum.sql.
 JOINS = {"join-2": "row with its parent", "join-4": "row with three parents, one optional"}
 WORKLOADS = [*DEFAULT_WORKLOADS, "update-1", *JOINS, "tpcc"]
-FORUM = Path(__file__).parent.parent / "forum.sql"
 PARTS = {
     "session": "quorate_gateway::Gateway::connection::{{closure}}",
     "leader": "quorate_txn::element::ReplicaSet::serve::{{closure}}",
@@ -47,8 +47,7 @@ AT_ONCE = "quorate_txn::element::ReplicaSet::serve_at_once"
 CACHES = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"]
 ROWS = 10_000
 TPCC_SIZE = tpcc_data.Size(2, items=10_000, customers=300)
-# Few enough to end before the store's first flush, which would change where rows are found. A multiple of 100 has
-# exactly TPC-C's mix.
+# Few, because a flush of the store would change where rows are found. A multiple of 100 has exactly TPC-C's mix.
 TRANSACTIONS = 300
 
 
@@ -91,8 +90,8 @@ def load(grid: Quorate, workload: str, folder: Path) -> list[str]:
     if workload not in JOINS:
         loads.fill(grid, [workload], ROWS)
         return list(loads.script(workload, ROWS))
-    setup, *sections = FORUM.read_text(encoding="utf-8").split("-- name: ")
-    statement = dict(section.split("\n", 1) for section in sections)[JOINS[workload]]
+    setup, statements = forum.read_workload()
+    (statement,) = (it.text for it in statements if it.name == JOINS[workload])
     (folder / "setup.sql").write_text(setup, encoding="utf-8")
     grid.psql("-v", "scale=1", "-f", f"{folder}/setup.sql")
     script = "\\set k random(1, 1000)\n" + statement.replace("%(k)s", ":k")
