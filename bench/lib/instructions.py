@@ -76,7 +76,7 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def as_peer(grid: Quorate) -> peers.Peer:
-    return peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{grid.ports[0]}/{grid.database}"])
+    return peers.Peer(grid.name, [grid.url])
 
 
 def load(grid: Quorate, workload: str, folder: Path) -> list[str]:

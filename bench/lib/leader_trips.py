@@ -92,7 +92,7 @@ def benchmark() -> bool:
         cleanup.callback(grid.stop)
         grid.options["leaders-follow-load"] = "off"
         grid.start(1, "auto")
-        peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
+        peer = peers.Peer(grid.name, grid.urls)
         with peer.connect() as connection:
             tpcc_data.load(connection, "tpcc_", SIZE, distributed=False)
             for statement in (*SCHEMA, "ANALYZE"):

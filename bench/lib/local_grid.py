@@ -33,10 +33,6 @@ class LocalGrid(Server):
     def managers(self) -> str:
         return ",".join(f"127.0.0.1:{port}" for port in self.advertised_ports[:MANAGERS])
 
-    @property
-    def url(self) -> str:
-        return f"postgresql://{self.user}@127.0.0.1:{self.ports[0]}/{self.database}"
-
     def anonymous_mib(self) -> list[float]:
         """The resident memory of each instance, without the program's own pages."""
         statuses = (Path(f"/proc/{pid}/status").read_text(encoding="utf-8") for pid in self.roots)

@@ -94,7 +94,7 @@ def started(arguments: argparse.Namespace) -> Iterator[tuple[Peer, Peer]]:
             server.first_port = arguments.base_port
             cleanup.callback(server.stop)
             server.start()
-            return [f"postgresql://{server.user}@127.0.0.1:{port}/{server.database}" for port in server.ports]
+            return server.urls
 
         if arguments.postgres_url:
             postgres = Peer("PostgreSQL", [arguments.postgres_url])

@@ -94,7 +94,7 @@ def directory(arguments: argparse.Namespace) -> Iterator[str]:
 
 
 def load(server: servers.Server) -> peers.Peer:
-    peer = peers.Peer(server.name, [f"postgresql://{server.user}@127.0.0.1:{server.ports[0]}/{server.database}"])
+    peer = peers.Peer(server.name, [server.url])
     with peer.connect("serializable") as connection:
         for statement in SCHEMA.split(";"):
             connection.execute(statement.encode())

@@ -155,7 +155,7 @@ def start(arguments: argparse.Namespace, name: str, instances: int, cleanup: con
     grid.start(replica_sets=instances, placement="auto")
     if arguments.leader_lease:
         grid.sql(f"ALTER DATABASE {grid.database} SET quorate.leader_lease = on")
-    peer = peers.Peer(grid.name, [f"postgresql://{grid.user}@127.0.0.1:{it}/{grid.database}" for it in grid.ports])
+    peer = peers.Peer(grid.name, grid.urls)
     admin = cleanup.enter_context(peer.connect())
     idle = usage(grid, lambda: time.sleep(PAUSE_SECONDS))
     workload, check = load(name, arguments.tenants * instances, admin)

@@ -61,8 +61,7 @@ def measure(arguments: argparse.Namespace, instances: int) -> dict[str, str]:
         cleanup.callback(grid.stop)
         grid.start(replica_sets=instances, placement=arguments.placement)
         load(grid)
-        urls = (f"postgresql://{grid.user}@127.0.0.1:{port}/{grid.database}" for port in grid.ports)
-        connections = [cleanup.enter_context(peers.Peer(grid.name, [url]).connect("read committed")) for url in urls]
+        connections = [cleanup.enter_context(peers.Peer(grid.name, [url]).connect()) for url in grid.urls]
         serials = itertools.count()
 
         def transaction(statements: list[str]) -> None:

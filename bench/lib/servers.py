@@ -48,6 +48,14 @@ class Server:
     name, user, database, ports, roots = "", "", "", [], []
     first_port = 15000
 
+    @property
+    def urls(self) -> list[str]:
+        return [f"postgresql://{self.user}@127.0.0.1:{port}/{self.database}" for port in self.ports]
+
+    @property
+    def url(self) -> str:
+        return self.urls[0]
+
     def tree(self) -> dict[int, float]:
         """The processes of all roots and what descends from them, with their CPU seconds."""
         found = processes()
