@@ -26,7 +26,7 @@ use tokio_postgres::fallible_iterator::FallibleIterator as _;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// Commands that change the in-memory database or its sessions for the rest of a script, as no client can.
-const MEMORY_ONLY: [&str; 6] = ["as", "cancelled", "collation", "placement", "secure", "stemmers"];
+const MEMORY_ONLY: [&str; 7] = ["as", "cancelled", "collation", "icu_locale", "placement", "secure", "stemmers"];
 /// In the output of a block, exempts it from the comparison.
 const SKIPPED: &str = "(skipped)";
 
