@@ -5,8 +5,8 @@ mod translate;
 use std::cmp::Ordering;
 
 pub(super) use self::translate::{like_escape, similar_to_escape, similar_to_regex};
-use super::regexp;
 use super::strings::{bounded, bytes, lower_case};
+use super::{STEPS_PER_CHECK, regexp};
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
 use crate::databases::Ctype;
@@ -15,9 +15,6 @@ use crate::value::{Value, mismatch};
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
-
-/// LIKE checks for an interrupt after this many steps. A match may take the product of both lengths in steps.
-const STEPS: u64 = 1 << 16;
 
 /// Whether `text` matches a LIKE pattern. `%` matches any characters and `_` matches one. The `escape` character makes
 /// the next character literal.
@@ -29,9 +26,10 @@ pub fn like(text: &str, pattern: &str, escape: Option<char>) -> Result<bool> {
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
     // The backtracking point: the positions in the pattern and the text after the last `%`.
     let mut retry: Option<(std::str::Chars<'_>, std::str::Chars<'_>)> = None;
-    let mut steps = 0_u64;
+    // A match may take the product of both lengths in steps.
+    let mut steps = 0_usize;
     loop {
-        if steps.is_multiple_of(STEPS) {
+        if steps.is_multiple_of(STEPS_PER_CHECK) {
             check_interrupt()?;
         }
         steps += 1;

@@ -13,15 +13,12 @@ use crate::extended::json::{Json, Jsonb, MAX_DEPTH, Quoted, too_deep};
 use crate::extended::reg::Vector;
 use crate::format::to_text;
 use crate::functions::object_names::text_of;
-use crate::functions::{Body, FunctionSig, Volatility};
+use crate::functions::{Body, FunctionSig, STEPS_PER_CHECK, Volatility};
 use crate::types::{Extended, Type};
 use crate::value::{Array, Dimension, Record, Value, is_infinite};
 
 type Result<T> = std::result::Result<T, Error>;
 type Context<'a> = &'a dyn EvalContext;
-
-/// The least growth of the text between checks for memory and interrupts.
-const CHECK_BYTES: usize = 64 << 10;
 
 const DUPLICATE_KEY: SqlState = SqlState::new("22030");
 
@@ -48,7 +45,7 @@ fn is_json(value: &Value) -> bool {
 
 impl<'a> Writer<'a> {
     fn new(context: Context<'a>, opening: &str) -> Writer<'a> {
-        Writer { context, out: opening.to_owned(), depth: 0, checkpoint: CHECK_BYTES }
+        Writer { context, out: opening.to_owned(), depth: 0, checkpoint: STEPS_PER_CHECK }
     }
 
     /// The text as a value of the function's result type.
@@ -111,7 +108,7 @@ impl<'a> Writer<'a> {
         let length = self.out.len() + value.memory();
         if length > self.checkpoint {
             admit_text(length)?;
-            self.checkpoint = length + CHECK_BYTES;
+            self.checkpoint = length + STEPS_PER_CHECK;
         }
         if value.is_null() {
             self.out.push_str("null");

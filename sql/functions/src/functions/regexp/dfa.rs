@@ -11,6 +11,7 @@ use super::nfa::{Fragment, Label, Nfa, StateId};
 use super::tree;
 use crate::cancel::check_interrupt;
 use crate::error::{Error, SqlState};
+use crate::functions::STEPS_PER_CHECK;
 
 type Result<T> = std::result::Result<T, Error>;
 
@@ -18,7 +19,6 @@ type Result<T> = std::result::Result<T, Error>;
 const CACHE_BYTES_MAX: usize = 512 << 10;
 /// The table of transitions other than by ASCII characters has 2 to the power of this many slots.
 const SLOT_BITS: u32 = 10;
-const STEPS_PER_CHECK: usize = 1 << 16;
 /// Back references need backtracking, which may take this many steps, and this many more for each byte of text.
 const BACKTRACKING_STEPS: (usize, usize) = (1 << 30, 256);
 

@@ -5,10 +5,9 @@ use unicode_normalization::UnicodeNormalization as _;
 use super::{Context, Result, bounded, text};
 use crate::cancel::check_interrupt;
 use crate::error::{Error, SqlState};
+use crate::functions::STEPS_PER_CHECK;
 use crate::parse::unicode_escapes::{EscapeError, Syntax, unescape};
 use crate::value::Value;
-
-const CHARS_PER_CHECK: usize = 1 << 16;
 
 pub(in crate::functions) fn unistr(_: Context<'_>, a: &[Value]) -> Result<Value> {
     unescape(text(&a[0])?, Syntax::Unistr).map(Value::text).map_err(|(_, error)| match error {
@@ -34,7 +33,7 @@ fn normalized(a: &[Value]) -> Result<String> {
     quorate_budget::admit(4 * subject.len())?;
     let mut out = String::new();
     for (n, c) in chars.enumerate() {
-        if n.is_multiple_of(CHARS_PER_CHECK) {
+        if n.is_multiple_of(STEPS_PER_CHECK) {
             check_interrupt()?;
             bounded(out.len())?;
         }

@@ -6,9 +6,7 @@ use blowfish::Blowfish;
 
 use super::{Result, failed};
 use crate::cancel::check_interrupt;
-
-/// The bytes between two checks for a cancel request. It is a multiple of every block size.
-const SLICE: usize = 1 << 16;
+use crate::functions::STEPS_PER_CHECK;
 
 /// A block cipher with its key.
 pub(super) enum Cipher {
@@ -84,7 +82,7 @@ impl Cipher {
         // The previous block of ciphertext.
         let mut previous = Vec::from_iter(iv.iter().copied().chain(std::iter::repeat(0)).take(size));
         let mut input = previous.clone();
-        for slice in data.chunks_mut(SLICE) {
+        for slice in data.chunks_mut(STEPS_PER_CHECK.next_multiple_of(size)) {
             check_interrupt()?;
             for block in slice.chunks_mut(size) {
                 input[..block.len()].copy_from_slice(block);
