@@ -210,9 +210,11 @@ check-text:
 	scripts/lint
 	scripts/check-manual
 
+# Clippy records the absolute path of its configuration. With a copy in the target directory, clones share the results.
 check-clippy:
 	@scripts/build refresh
-	cargo clippy --workspace --locked --all-targets -- -D warnings
+	@install -CD -m 644 clippy.toml "$(CARGO_TARGET_DIR)/clippy/clippy.toml"
+	CLIPPY_CONF_DIR="$(CARGO_TARGET_DIR)/clippy" cargo clippy --workspace --locked --all-targets -- -D warnings
 
 check-docs:
 	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --locked --no-deps --document-private-items
