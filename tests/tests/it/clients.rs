@@ -166,7 +166,7 @@ async fn t112_both_ends_of_a_silent_connection_find_it_dead() {
         "quorate start --exit-with-parent --insecure --host server --sql-listen 10.0.0.1:7500 --data '{}/data'",
         folder.path().display()
     );
-    let _server = hosts.command("server", &start).stderr(Stdio::null()).spawn().unwrap();
+    let mut server = hosts.command("server", &start).stderr(Stdio::null()).spawn().unwrap();
     let run = async |line: &str| {
         eventually(line, SETTLE, async || {
             let output = hosts.command("server", line).output().await?;
@@ -191,4 +191,5 @@ async fn t112_both_ends_of_a_silent_connection_find_it_dead() {
     let ended = tokio::time::timeout(SETTLE / 2, psql.wait_with_output()).await.unwrap().unwrap();
     assert!(String::from_utf8_lossy(&ended.stderr).contains("timed out"), "{ended:?}");
     run(&holds_if("pg_try_advisory_lock(1)")).await;
+    server.kill().await.unwrap();
 }

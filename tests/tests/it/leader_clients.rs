@@ -72,6 +72,7 @@ async fn the_haproxy_example_finds_the_leader() {
     }
     let file = grid.folder().join("haproxy.cfg");
     std::fs::write(&file, config).unwrap();
-    let _proxy = Command::new("haproxy").args(["-db", "-q", "-f"]).arg(file).kill_on_drop(true).spawn().unwrap();
+    let mut proxy = Command::new("haproxy").args(["-db", "-q", "-f"]).arg(file).kill_on_drop(true).spawn().unwrap();
     assert_follows_the_leader(grid, &format!("psql postgres://app@127.0.0.1:{proxy_port}/demo")).await;
+    proxy.kill().await.unwrap();
 }
