@@ -71,7 +71,7 @@ pub(crate) fn recommend_lease() {
     print_line(
         "For faster reads below SERIALIZABLE, set quorate.leader_lease = on with ALTER DATABASE. A leader that is cut \
          off while its clock stops or runs over 10% slow may then give stale rows to a query, or to the search of a \
-         statement that writes. No update is lost, and no constraint is broken.",
+         statement that writes. Rows that are locked or changed are always current, and no constraint is broken.",
     );
 }
 
