@@ -391,3 +391,18 @@ impl LeaderCheck {
         if self == LeaderCheck::Skip || other == LeaderCheck::Quorum { other } else { self }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::LeaderCheck::{Lease, Quorum, Skip};
+
+    #[test]
+    fn requests_that_share_a_message_get_the_strictest_of_their_checks() {
+        let ascending = [Skip, Lease, Quorum];
+        for (position, weaker) in ascending.into_iter().enumerate() {
+            for &stricter in &ascending[position..] {
+                assert_eq!((weaker.stricter(stricter), stricter.stricter(weaker)), (stricter, stricter));
+            }
+        }
+    }
+}
