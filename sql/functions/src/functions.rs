@@ -129,7 +129,7 @@ pub use text_search_objects::{
 pub use user_types::{domain_check, domain_type_of, domain_violation, user_type_name};
 
 /// The most characters, bytes or similar steps of a few nanoseconds between two calls of `check_interrupt`. A long call
-/// yields the CPU only there, so this is also how long a short statement may wait at each of its wake-ups.
+/// yields the CPU only there, so a larger value delays other statements.
 const STEPS_PER_CHECK: usize = 1 << 12;
 
 /// Whether a function may return different results for the same arguments.
