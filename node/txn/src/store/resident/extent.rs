@@ -49,7 +49,8 @@ impl Extent {
     }
 
     pub(super) fn memory(&self) -> usize {
-        let bounds = self.keys.start.len() + self.keys.end.len();
+        // The map has its own copy of the start key.
+        let bounds = 2 * self.keys.start.len() + self.keys.end.len();
         OVERHEAD + bounds + self.buffer.capacity() + self.slots.capacity() * size_of::<Slot>()
     }
 

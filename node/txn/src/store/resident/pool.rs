@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use smallvec::SmallVec;
 
 use super::extent::Extent;
 use crate::store::kv::Change;
@@ -123,11 +124,14 @@ impl Resident {
     }
 }
 
+/// Short keys are stored inline, which avoids a cache miss for each comparison.
+type StartKey = SmallVec<[u8; 32]>;
+
 /// The extents of one store.
 pub(super) struct ExtentMap {
     pool: Arc<ResidentPool>,
     /// By start key. Extents never overlap.
-    extents: BTreeMap<Bytes, Resident>,
+    extents: BTreeMap<StartKey, Resident>,
     /// The key at which eviction continues.
     hand: Bytes,
 }
@@ -155,8 +159,8 @@ impl ExtentMap {
         if let Some(below) = self.last(Bound::Excluded(boundary)) {
             keys.start = keys.start.max(below.extent.keys.end.clone());
         }
-        if let Some((above, _)) = self.extents.range::<[u8], _>((Bound::Included(boundary), Bound::Unbounded)).next() {
-            keys.end = keys.end.min(above.clone());
+        if let Some((_, above)) = self.extents.range::<[u8], _>((Bound::Included(boundary), Bound::Unbounded)).next() {
+            keys.end = keys.end.min(above.extent.keys.start.clone());
         }
         keys
     }
@@ -164,7 +168,7 @@ impl ExtentMap {
     pub(super) fn insert(&mut self, extent: Extent, is_used: bool) {
         debug_assert!(self.overlapping(&extent.keys.start..&extent.keys.end).next().is_none(), "extents are disjoint");
         self.pool.used.fetch_add(extent.memory(), Ordering::Relaxed);
-        let (start, is_used) = (extent.keys.start.clone(), is_used.into());
+        let (start, is_used) = (StartKey::from_slice(&extent.keys.start), is_used.into());
         self.extents.insert(start, Resident { extent: Arc::new(extent), is_stale: false.into(), is_used });
     }
 
@@ -214,7 +218,8 @@ impl ExtentMap {
             if self.pool.bytes() <= self.pool.limit {
                 break;
             }
-            let Some((start, resident)) = self.extents.range_mut(self.hand.clone()..).next() else {
+            let from_hand = (Bound::Included(&self.hand[..]), Bound::Unbounded);
+            let Some((start, resident)) = self.extents.range_mut::<[u8], _>(from_hand).next() else {
                 self.hand.clear();
                 return true;
             };
